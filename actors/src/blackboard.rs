@@ -17,6 +17,7 @@ use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, RpcReplyPort};
 use crate::metrics;
 
 pub mod board;
+pub mod edits;
 
 /// Longest wait for the blackboard's answer, its restarts included.
 const CALL_TIME_MAX: Duration = Duration::from_secs(30);

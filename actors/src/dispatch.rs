@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use anthill_contracts::digest::Digest;
+use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::ToolCallId;
 use anthill_contracts::job::protocol::StepEffect;
 use anthill_contracts::job::step::StepRecord;
@@ -31,6 +31,8 @@ pub struct CallIntent {
     pub own_step: Option<DeclaredStep>,
     /// For a delegation: those that directly follow it in the same response, which may start with it.
     pub following: Vec<(ToolCallId, ToolCall)>,
+    /// The body that the lead has ordered it to load.
+    pub loaded: Option<Blob>,
 }
 
 /// What a program has declared about a call that it runs itself.
@@ -63,6 +65,8 @@ pub enum CallOrder {
     },
     /// State the intent again after this many milliseconds.
     Wait(u64),
+    /// State the intent again, with this body.
+    Load(Digest),
     /// Record this as the step's outcome. The exchange ends.
     Return {
         /// The outcome.
@@ -79,7 +83,7 @@ pub enum CallOrder {
         /// The tools and arguments of the later writes.
         later: Vec<(String, Digest)>,
     },
-    /// Record this blob, the outcome of a step of the fork's parent, as the step's outcome. The exchange ends.
+    /// Record this blob, the outcome of a step of the forked job or of a relay task, as the step's outcome. The exchange ends.
     Recorded(Digest),
     /// Record a page of these steps as the outcome of `expand`. The exchange ends.
     Page(Vec<StepRecord>),

@@ -1,4 +1,4 @@
-//! The tools that the lead answers, as models see them: delegation, paging, and coordination between the tasks of a job.
+//! The tools that the lead answers, as models see them: delegation, paging, the blackboard, and coordination between the tasks of a job.
 
 use std::sync::Arc;
 
@@ -66,6 +66,26 @@ pub enum LeadCall {
         item: Option<String>,
         after: Option<u32>,
         wait_seconds: Option<Seconds>,
+    },
+    /// Returns a page of an artifact, perhaps after a wait for a new version.
+    ReadArtifact {
+        name: Name,
+        after: Option<u32>,
+        offset: Option<usize>,
+        wait_seconds: Option<Seconds>,
+    },
+    /// Adds an entry to an artifact.
+    AppendArtifact {
+        name: Name,
+        text: String,
+        list: Option<String>,
+    },
+    /// Replaces a passage of an artifact's newest version.
+    EditArtifact {
+        name: Name,
+        version: u32,
+        old: String,
+        new: String,
     },
 }
 
@@ -135,7 +155,6 @@ impl LeadCall {
 
 /// Returns the descriptions of these tools and of `claim`.
 pub fn specs() -> Vec<ToolSpec> {
-    let of = |kind: &str, description: &str| json!({ "type": kind, "description": description });
     let name = of("string", "The name by which all agents of this job know it.");
     let wait = of("number", "Longest wait. Default: 60.");
     let hold = of(
@@ -161,7 +180,7 @@ pub fn specs() -> Vec<ToolSpec> {
         "after": of("integer", "The last version that you have seen. Default: 0."),
         "wait_seconds": wait,
     });
-    vec![
+    let mut specs = vec![
         claims::spec(),
         spec(
             DELEGATE,
@@ -204,6 +223,52 @@ pub fn specs() -> Vec<ToolSpec> {
             "Waits for a newer version of another node's output, and returns it.",
             &subscribe,
             &["node"],
+        ),
+    ];
+    specs.extend(artifact_specs(&name, &wait));
+    specs
+}
+
+fn of(kind: &str, description: &str) -> Value {
+    json!({ "type": kind, "description": description })
+}
+
+fn artifact_specs(name: &Value, wait: &Value) -> [ToolSpec; 3] {
+    let read = json!({
+        "name": name,
+        "after": of("integer", "Wait for a version after this one. Default: do not wait."),
+        "offset": of("integer", "The first byte to return. Default: 0."),
+        "wait_seconds": wait,
+    });
+    let append = json!({
+        "name": name,
+        "text": of("string", "The entry. For a JSON artifact: one JSON value."),
+        "list": of("string", "For a JSON artifact with several lists: the field to add to."),
+    });
+    let edit = json!({
+        "name": name,
+        "version": of("integer", "The version that you have read; 0 for a new artifact."),
+        "old": of("string", "A passage that occurs once; empty for a new artifact."),
+        "new": of("string", "Its replacement."),
+    });
+    [
+        spec(
+            "read_artifact",
+            "Returns a document of the team's blackboard with its version, or waits for it to change.",
+            &read,
+            &["name"],
+        ),
+        spec(
+            "append_artifact",
+            "Adds an entry to a document of the team's blackboard, creating it if necessary. Never conflicts.",
+            &append,
+            &["name", "text"],
+        ),
+        spec(
+            "edit_artifact",
+            "Replaces a passage in a document of the team's blackboard. If that has changed, returns its current version instead.",
+            &edit,
+            &["name", "version", "old", "new"],
         ),
     ]
 }

@@ -67,10 +67,12 @@ pub(crate) fn merge(
     let merged = match values {
         [Ok(base), Ok(newest), Ok(proposed)] if contract != TEXT => {
             let is_tally = |at: &[&Value; 3]| at[1].is_number() && at[1] == at[2];
-            let is_list = |at: &[&Value; 3]| at[1].is_array() && at[1] != at[2];
+            let is_list = |at: &[&Value; 3]| (at[1].is_array() || at[1].is_string()) && at[1] != at[2];
             let fields = changed_by_both([&base, &newest, &proposed]);
             if fields.iter().any(is_tally) && fields.iter().any(is_list) {
-                return Merge::Conflict("to a list, and to a number that may count its entries".to_owned());
+                return Merge::Conflict(
+                    "to a list or text, and to a number that may count its entries".to_owned(),
+                );
             }
             merge_values(Some(&base), [Some(&newest), Some(&proposed)], "").map(|value| body_of(&value))
         }

@@ -186,6 +186,11 @@ pub trait Behavior: Send + Sync {
         None
     }
 
+    /// Whether it makes a call for a model in a child job.
+    fn is_relay(&self) -> bool {
+        false
+    }
+
     /// Hears how a tool call of its agent ended, in this attempt or an earlier one.
     fn observe(&self, call: &ToolCall, output: &ToolOutput) {
         let _ = (call, output);

@@ -50,6 +50,7 @@ mod call;
 mod peers;
 pub(crate) mod program;
 mod refused;
+pub mod relay;
 
 /// The model of work that none has done.
 const NO_MODEL: &str = "none";

@@ -5,6 +5,7 @@
 //! Invariants: the lead is the journal's single writer; nothing is shown before it is durable; see [`machine`].
 
 pub mod budgeted_job;
+pub mod child_link;
 mod fork;
 pub(crate) mod journal;
 pub mod machine;

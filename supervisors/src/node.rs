@@ -61,6 +61,7 @@ pub use calls::{CallClaim, error_of_call};
 
 pub(crate) mod bundles;
 mod calls;
+mod children;
 mod choices;
 mod draft;
 mod outcome_replay;
@@ -177,12 +178,10 @@ impl Node {
     pub async fn start(arguments: NodeArguments) -> Result<Self, UserError> {
         let names = Names::default();
         let guards = Arc::new(GuardDesk::new(arguments.guards, Arc::clone(&arguments.clock)));
+        let turns = arguments.gate.turns(Arc::clone(&arguments.clock));
         let executing = ExecutorArguments {
             guards: Some(Arc::clone(&guards) as _),
-            ..ExecutorArguments::new(
-                Arc::clone(&arguments.toolbox),
-                arguments.gate.turns(Arc::clone(&arguments.clock)),
-            )
+            ..ExecutorArguments::new(Arc::clone(&arguments.toolbox), turns)
         };
         let executor = ExecutorHandle::unbound();
         let knowing = KnowledgeArguments {
@@ -219,6 +218,7 @@ impl Node {
         let own = [vec![arguments.answer_tool.clone()], lead_tools::specs()].concat();
         let tools: Arc<[ToolSpec]> = [arguments.toolbox.specs(), own].concat().into();
         let services = LeadServices {
+            child_host: Arc::default(),
             node_id: arguments.node_id,
             clock: Arc::clone(&arguments.clock),
             outages: Outages::new(Arc::clone(&arguments.clock)),
@@ -385,7 +385,14 @@ impl Node {
         }
         let arguments = &self.arguments;
         let whom = (job_id, arguments.node_id);
-        parked::cancel(&*arguments.store, &self.knowledge, &*arguments.clock, whom).await
+        Box::pin(parked::cancel(
+            &*arguments.store,
+            &self.knowledge,
+            &*arguments.clock,
+            whom,
+            self.services.child_host.get(),
+        ))
+        .await
     }
 
     /// Pauses a job that no lead works on, for a person to look at. Nothing is read of what it holds, which may be what ends

@@ -11,6 +11,8 @@ use serde_json::{Value, json};
 
 use crate::manual::{commands, follow};
 
+mod blackboard;
+mod children;
 mod choices;
 mod context;
 mod coordination;

@@ -14,6 +14,7 @@ use world::World;
 mod agents;
 mod oracle;
 mod scenario;
+mod tree;
 mod workers;
 mod world;
 
@@ -21,7 +22,7 @@ mod world;
 const SEEDS: (u64, u64) = (400, 20_000);
 
 /// Situations that a run must reach.
-const REQUIRED: [&str; 22] = [
+const REQUIRED: [&str; 27] = [
     "calls in flight together",
     "a call waits for its own task",
     "FirstValid",
@@ -44,6 +45,11 @@ const REQUIRED: [&str; 22] = [
     "wait timed out",
     "vote decided",
     "version delivered",
+    "child succeeded",
+    "child cancelled",
+    "child out of budget",
+    "child restarted",
+    "entry appended",
 ];
 
 /// Runs a history with its faults and without, and returns the situations that it has reached.

@@ -78,8 +78,11 @@ impl AgentState {
         let caller = Caller {
             context: self.context(step_id, call_id),
             origin: Arc::clone(&self.arguments.origin),
-            // A draft sends nothing, so a hold on effects does not concern it.
-            sends: writes && refusal.is_none() && !self.arguments.spec.draft,
+            // A draft and a child job send nothing, so a hold on effects does not concern them.
+            sends: writes
+                && refusal.is_none()
+                && !self.arguments.spec.draft
+                && !self.arguments.job_id.is_child(),
             program: own_step.map(|_| self.myself.clone()),
             step_id,
             ports,
@@ -111,6 +114,7 @@ impl AgentState {
             question: None,
             own_step,
             following,
+            loaded: None,
         });
         self.follow_lead(span, caller, intent);
         Ok(())
@@ -142,7 +146,7 @@ impl AgentState {
             workspace: arguments.craft.workspace(),
             setting: Arc::clone(&arguments.setting),
             own: Arc::clone(arguments.ports.roles.own_tools()),
-            needs_whole: matches!(self.stage, Stage::Running(_)),
+            needs_whole: matches!(self.stage, Stage::Running(_)) && !arguments.craft.is_relay(),
             span: Some(self.trace().step(step_id)),
         }
     }
@@ -237,6 +241,15 @@ impl Caller {
             };
             match order {
                 CallOrder::Wait(wait_ms) => tokio::time::sleep(Duration::from_millis(wait_ms)).await,
+                CallOrder::Load(digest) => match self.ports.store.blob(digest).await {
+                    Ok(body) => Arc::make_mut(&mut intent).loaded = Some(body),
+                    Err(error) => {
+                        return Ok(ended(
+                            self.step_id,
+                            ToolOutput::not_begun(AgentFailure::defect(error.to_string())),
+                        ));
+                    }
+                },
                 CallOrder::Read { edit } => {
                     let mut output = self.read(&intent.call, edit).await?;
                     question = output.question.take();

@@ -17,6 +17,7 @@ use anthill_contracts::ports::store::{ArtifactRow, TaskRow};
 use serde_json::Value;
 
 use crate::inspection::Identity;
+use crate::team::TeamMember;
 use crate::transcript::Transcript;
 use crate::tree::Tree;
 use crate::trend::Trend;
@@ -50,7 +51,17 @@ decode!(
     KnowledgeStats
 );
 decode!(Page<Rollout>, ShadowReport);
-decode!(Plan, Reach, SignalLife, Transcript, Tree, Trend, Value, Why);
+decode!(
+    Plan,
+    Reach,
+    SignalLife,
+    Transcript,
+    Tree,
+    Vec<TeamMember>,
+    Trend,
+    Value,
+    Why
+);
 decode!(
     Page<ArtifactRow>,
     Page<BundleRow>,

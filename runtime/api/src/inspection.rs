@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::extract::{InPath, InQuery, Session};
 use crate::problem::Problem;
 use crate::route::Route;
+use crate::team::TeamMember;
 use crate::transcript::{self, Transcript, TranscriptQuery};
 use crate::tree::{Tree, TreeQuery};
 use crate::trend::{self, Trend};
@@ -62,6 +63,13 @@ pub(crate) fn routes() -> Vec<Route> {
         )
         .query::<TreeQuery>()
         .answers::<Tree>(),
+        Route::get(
+            "/v1/jobs/{job_id}/team",
+            viewer,
+            "List a job's first 2,000 tasks by who delegated to whom, with those of its first 200 child jobs",
+            team,
+        )
+        .answers::<Vec<TeamMember>>(),
         Route::get(
             "/v1/jobs/{job_id}/tasks/{task_id}/transcript",
             viewer,
@@ -113,6 +121,13 @@ async fn tree(
     InQuery(query): InQuery<TreeQuery>,
 ) -> Answer<Tree> {
     Ok(Json(Tree::read(&*session.colony.jobs, at.job_id, &query).await?))
+}
+
+async fn team(session: Session, InPath(at): InPath<JobPath>) -> Answer<Vec<TeamMember>> {
+    const TASKS_MAX: u64 = 2000;
+    let jobs = &*session.colony.jobs;
+    let tasks = jobs.tasks_at(at.job_id, 0..TASKS_MAX).await?;
+    Ok(Json(TeamMember::all(jobs, at.job_id, tasks).await?))
 }
 
 async fn transcript(

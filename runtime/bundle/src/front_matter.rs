@@ -96,6 +96,7 @@ impl Names {
 /// The settings under `anthill`.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent keys")]
 pub struct Own {
     /// Runs the role without a model: `program: [NAME, ARGUMENT..]`, `worker: {}` for a process that connects to a daemon, or
     /// `native: NAME` for a registered native role.
@@ -146,6 +147,12 @@ pub struct Own {
     /// Tokens of turns after which the model summarizes its conversation and continues from the summary; at least 500.
     /// Default: never.
     pub compact_tokens: Option<u32>,
+    /// Runs each subtask and map item of this role as a child job, which a cluster places on any node.
+    pub spread: bool,
+    /// How often a failed subtask of this role starts over, 0 to 8. Default: 0.
+    pub restarts: Option<u32>,
+    /// Makes a failed subtask of this role fail the task that delegated it, and cancel that task's other subtasks.
+    pub required: bool,
 }
 
 impl Own {

@@ -6,7 +6,7 @@
 //! It may depend on `contracts`, `text`, `otp` and `endpoint`.
 
 pub mod checks;
-mod contract;
+pub mod contract;
 pub mod folder;
 pub mod front_matter;
 pub mod join;

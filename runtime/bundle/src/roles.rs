@@ -330,8 +330,13 @@ impl Roles {
     /// The node whose work the role of another one proposes to change: the nearest before it that makes something of the
     /// same contract. Nothing for a role that proposes no change.
     pub fn changed_by<'a>(&self, plan: &'a Plan, node: &'a PlanNode) -> Option<&'a PlanNode> {
+        self.changed_below(plan, node, node.role.as_ref()?)
+    }
+
+    /// Returns the same for a role that works on a subtask of a node.
+    pub fn changed_below<'a>(&self, plan: &'a Plan, node: &'a PlanNode, role: &str) -> Option<&'a PlanNode> {
         let role_of = |node: &PlanNode| self.bundle.role(node.role.as_ref()?);
-        let own = role_of(node).filter(|role| role.proposes)?;
+        let own = self.bundle.role(role).filter(|role| role.proposes)?;
         let is_maker = |maker: &&PlanNode| {
             let role = role_of(maker);
             role.is_some_and(|role| role.output == own.output && !role.proposes)

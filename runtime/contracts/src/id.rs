@@ -181,6 +181,22 @@ impl JobId {
         self.0[6..10] == Self::CALL
     }
 
+    /// The marker in the id of a child job. The SQL function that counts job slots tests for it too.
+    const CHILD: [u8; 4] = *b"chld";
+
+    /// Returns the id of the child job of a task that has started over so often. It sorts before the id of any submitted job.
+    pub fn child(task_id: TaskId, times: u32) -> Self {
+        let mut bytes = derive("child", StepId::derive(task_id, times).as_bytes(), &[]);
+        bytes[..2].fill(0);
+        bytes[6..10].copy_from_slice(&Self::CHILD);
+        Self(bytes)
+    }
+
+    /// Whether the job works on a task of another job. It takes no job slot.
+    pub fn is_child(self) -> bool {
+        self.0[..2] == [0; 2] && self.0[6..10] == Self::CHILD
+    }
+
     /// The marker after the time in a shadow's id. A random id has it once in 2^48.
     const SHADOW: [u8; 6] = *b"shadow";
 

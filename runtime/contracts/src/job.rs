@@ -5,6 +5,7 @@ pub mod budget;
 pub mod bundle;
 pub mod call;
 pub mod chain;
+pub mod child;
 pub mod choice;
 pub mod comparison;
 pub mod coverage;

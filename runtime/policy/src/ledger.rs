@@ -118,6 +118,11 @@ impl Ledger {
         self.job.set_limits(raised);
     }
 
+    /// Replaces the job's limits, also with lower ones.
+    pub fn replace_limits(&mut self, limits: Limits) {
+        self.job.set_limits(limits);
+    }
+
     /// Gives a task limits of its own; a known task gets these instead of its former ones. A task that is never
     /// opened is bound by the job's limits only.
     pub fn open_task(&mut self, task_id: TaskId, limits: Limits) {

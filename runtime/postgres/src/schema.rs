@@ -9,7 +9,7 @@ use crate::url::DatabaseUrl;
 
 /// The scripts that lead to each version of the schema. A released version is never edited. Older nodes may still be
 /// running when a script does, so it may only add to the schema.
-const MIGRATIONS: [&[&str]; 3] = [
+const MIGRATIONS: [&[&str]; 4] = [
     &[
         "CREATE TABLE anthill.formats (name text PRIMARY KEY, number integer NOT NULL);",
         include_str!("schema/ownership.sql"),
@@ -25,6 +25,7 @@ const MIGRATIONS: [&[&str]; 3] = [
         include_str!("schema/chains.sql"),
         include_str!("schema/totals.sql"),
     ],
+    &[include_str!("schema/children.sql")],
 ];
 
 /// The name of the schema's version among the formats.

@@ -230,6 +230,7 @@ impl JobFold {
             question: self.question(task_id).map(Box::new),
             level: task.level,
             attempt_at: times.attempt,
+            child: self.state.children.of.get(&task_id).cloned(),
         }
     }
 
@@ -346,7 +347,8 @@ impl JobFold {
             }
             JobEvent::ArtifactPosted { version, .. }
             | JobEvent::TextExtracted { version }
-            | JobEvent::WorkspaceChanged { version } => {
+            | JobEvent::WorkspaceChanged { version }
+            | JobEvent::SharedArtifactChanged { version, .. } => {
                 self.post(version, at, delta);
             }
             JobEvent::ArtifactReviewed { review, .. } => self.review(review, delta),

@@ -35,7 +35,10 @@ struct TenantIndex {
 
 impl TenantIndex {
     fn slots_taken(&self) -> usize {
-        self.owned.iter().filter(|job_id| !job_id.is_call()).count()
+        self.owned
+            .iter()
+            .filter(|job_id| !job_id.is_call() && !job_id.is_child())
+            .count()
     }
 
     fn due(&self, now: Timestamp) -> impl Iterator<Item = &(Timestamp, JobId)> {

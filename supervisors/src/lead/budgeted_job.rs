@@ -4,7 +4,8 @@ use std::ops::Deref;
 
 use anthill_actors::step_agent::MORE_TIME;
 use anthill_contracts::id::{JobId, TaskId};
-use anthill_contracts::job::budget::{Amount, Dimension, Limits};
+use anthill_contracts::job::budget::{Amount, Dimension, Limits, Millis};
+use anthill_contracts::job::child::ChildPhase;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::state::JobState;
 use anthill_contracts::job::step::TASK_AT_STEP_LIMIT;
@@ -51,6 +52,16 @@ impl BudgetedJob {
 
     /// Takes one event in.
     pub fn apply(&mut self, event: &JobEvent) {
+        if let JobEvent::ChildChanged { task_id, child } = event {
+            let (holder, step_id) = child.reservation();
+            if let ChildPhase::Running(grant) = child.phase {
+                self.ledger.adopt(holder, step_id, grant);
+            } else {
+                self.ledger.adopt(holder, step_id, Amount::ZERO);
+                self.ledger
+                    .settle(step_id, self.children.uncharged(*task_id, child));
+            }
+        }
         self.state.apply(event);
         if let JobEvent::JobPaused { reason, detail, .. } = event
             && *reason != ReasonCode::Interrupted
@@ -60,6 +71,12 @@ impl BudgetedJob {
         }
         match event {
             JobEvent::JobSubmitted { spec } => self.ledger = Ledger::new(spec.budget),
+            JobEvent::BudgetToppedUp { limits } if self.job_id.is_child() => {
+                let wall = limits
+                    .wall
+                    .map(|of_run| Millis(of_run.0.saturating_add(self.spent.wall_ms)));
+                self.ledger.replace_limits(Limits { wall, ..*limits });
+            }
             JobEvent::BudgetToppedUp { limits } => self.top_up(*limits),
             JobEvent::BudgetReserved {
                 task_id,

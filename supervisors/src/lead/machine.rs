@@ -26,6 +26,7 @@ use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::policy::{NoRules, Rules};
 use anthill_contracts::ports::tool::ToolSpec;
 use changes::Owners;
+use children::ChildLinks;
 use dispatch::AfterStop;
 use ending::{Closing, LeadState};
 use ladder::Ladder;
@@ -46,6 +47,7 @@ use super::budgeted_job::BudgetedJob;
 mod agentless;
 mod agents;
 mod approvals;
+mod artifacts;
 mod asking;
 mod assignment;
 mod budgeting;
@@ -53,6 +55,8 @@ mod bugs;
 mod call_answer;
 mod cancelling;
 mod changes;
+mod child_protocol;
+mod children;
 mod choices;
 mod closing;
 mod compensation;
@@ -80,6 +84,7 @@ mod questions;
 mod reading;
 mod recalls;
 mod record;
+mod relays;
 mod reopening;
 mod repeats;
 mod reports;
@@ -98,6 +103,7 @@ mod workspace;
 pub use assignment::{AgentPlan, AgentTask};
 pub use bugs::{Bugs, LeadBugs, NoBugs};
 pub use call_answer::{CallAnswer, CallAnswerKind};
+pub use child_protocol::{ChildOrder, ChildReport, RelayedAnswer};
 pub use inheritance::Inheritance;
 pub use ladder::tier_end;
 pub use learning::unreported;
@@ -148,6 +154,11 @@ pub struct Lead<B = NoBugs> {
     is_patch_asked: bool,
     /// The job as workers of other models than its own see it.
     routed: BTreeMap<ModelName, Arc<JobSpec>>,
+    /// The body of the node's output that a tool has changed last.
+    newest_body: Option<Blob>,
+    children: ChildLinks,
+    /// In a child job: since when all its agents wait for the parent.
+    idle_since: Option<Timestamp>,
     /// What is under way.
     phases: Phases,
     /// Agents that wait for budget, in the order in which they asked.
@@ -213,6 +224,9 @@ impl<B: Bugs> Lead<B> {
             merging: None,
             is_patch_asked: false,
             routed: BTreeMap::new(),
+            newest_body: None,
+            children: ChildLinks::default(),
+            idle_since: None,
             phases: Phases::default(),
             deferred: VecDeque::new(),
             looked_up: BTreeMap::new(),
@@ -406,6 +420,7 @@ impl<B: Bugs> Lead<B> {
             LeadInput::CutLost { key } => self.on_cut_lost(key),
             LeadInput::Concluded { receipt_id, kept } => self.record.on_concluded(receipt_id, kept),
             LeadInput::Report(report) => self.on_report(cx, report),
+            LeadInput::Child(report) => self.on_child(report),
             LeadInput::Validated {
                 plan,
                 author,
@@ -464,6 +479,10 @@ impl<B: Bugs> Lead<B> {
         self.record.emit(JobEvent::LeadChanged { node_id, epoch });
         self.record.book_lost(None);
         self.release_cancelled();
+        if self.record.job.job_id.is_child() {
+            // They may be from a larger grant.
+            self.record.release_steps();
+        }
         if let Some(limits) = topup {
             self.record.emit(JobEvent::BudgetToppedUp { limits });
         }
@@ -495,6 +514,10 @@ impl<B: Bugs> Lead<B> {
         let outcome = match request {
             JobRequest::Answer(answer) => questions::on_answer(&mut self.record, answer),
             JobRequest::Call(answer) => self.on_call_answer(&answer).map(|()| false),
+            JobRequest::Relayed(answers) => {
+                self.on_relayed(&answers);
+                Ok(false)
+            }
             JobRequest::TopUp(limits) => {
                 self.record.raise_limits(cx, limits);
                 Ok(false)
@@ -524,6 +547,15 @@ impl<B: Bugs> Lead<B> {
             versions.pop();
         }
         versions.extend(self.record.job.workspace.versions().cloned());
+        versions.extend(
+            self.record
+                .job
+                .shared
+                .named
+                .values()
+                .flat_map(|artifact| &artifact.versions)
+                .cloned(),
+        );
         LeadStep::OpenBlackboard { versions }
     }
 
@@ -568,6 +600,7 @@ impl<B: Bugs> Lead<B> {
                         break;
                     }
                 }
+                self.supervise_children(cx);
                 // The result may cite a text that is not stored yet.
                 if !self.listing_asked {
                     self.finish_if_complete(cx);
@@ -578,7 +611,10 @@ impl<B: Bugs> Lead<B> {
                 }
                 self.pause_for_answers(cx);
             }
-            LeadState::Closing(_) => self.finish_closing(cx),
+            LeadState::Closing(_) => {
+                self.supervise_children(cx);
+                self.finish_closing(cx);
+            }
             LeadState::New | LeadState::Composing(_) | LeadState::Ended => {}
         }
         self.flush(out);

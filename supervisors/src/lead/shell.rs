@@ -5,7 +5,7 @@
 //! decided on it, and the next lead reads back what stands.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anthill_actors::agent::{AgentKey, AgentReport};
@@ -13,6 +13,7 @@ use anthill_actors::blackboard::BlackboardHandle;
 use anthill_actors::gate::{Gate, Origin};
 use anthill_actors::review::CriticBehavior;
 use anthill_actors::step_agent::{AgentArguments, AgentHandle, AgentPorts, Behavior};
+use anthill_actors::worker::relay::RelayBehavior;
 use anthill_actors::worker::{TaskInputs, WorkerBehavior, view};
 use anthill_actors::workspace::JobWorkspace;
 use anthill_bundle::roles::Roles;
@@ -51,6 +52,7 @@ use tokio::task::JoinSet;
 use tracing::{Instrument as _, Span, debug, info, info_span, warn};
 
 use super::budgeted_job::BudgetedJob;
+use super::child_link::ChildHost;
 use super::fork::Parent;
 use super::journal::fold;
 use super::machine::Inheritance;
@@ -65,6 +67,7 @@ pub(crate) use slot::{ControlRequest, LeadSlot};
 
 mod appender;
 mod branches;
+mod children;
 pub(crate) mod counts;
 mod inputs;
 mod registry;
@@ -84,6 +87,7 @@ pub(crate) struct LeadServices {
     pub(crate) outages: Outages,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) ports: NodePorts,
+    pub(crate) child_host: Arc<OnceLock<ChildHost>>,
 }
 
 /// What agents need beside the job's own sources.
@@ -180,6 +184,7 @@ pub(crate) struct LeadShell {
     blackboard: Option<ActorCell>,
     registry: AgentRegistry<AgentHandle>,
     branches: Branches,
+    children: children::OrderSenders,
     /// Whether agents wait for budget; see [`Origin::awaited`].
     budget_waits: watch::Sender<bool>,
     epoch: u64,
@@ -335,6 +340,7 @@ impl LeadShell {
             blackboard: None,
             registry: AgentRegistry::default(),
             branches: Branches::new(ends_to(myself.clone())),
+            children: BTreeMap::new(),
             budget_waits: watch::Sender::new(false),
             epoch: lease.epoch,
             span,
@@ -441,6 +447,7 @@ impl LeadShell {
                 self.blackboard = Some(opened.await?);
             }
             LeadStep::ShowVersion(version) => self.show(version),
+            LeadStep::Child(order) => self.order_child(order),
             LeadStep::StartAgent(plan) => self.start_agent(*plan).await?,
             LeadStep::Tell(key, order) => {
                 // An agent that is gone is heard of as ended.
@@ -483,7 +490,8 @@ impl LeadShell {
         let has_budget = self.machine.job().ledger.holds(next_step);
         let origin = Arc::new(Origin {
             tenant: plan.spec.tenant.clone(),
-            job_id,
+            // Holds and turns treat a tree as one job.
+            job_id: self.machine.job().parent().map_or(job_id, |parent| parent.job_id),
             bundle: plan
                 .spec
                 .bundle
@@ -497,7 +505,10 @@ impl LeadShell {
         let craft: Arc<dyn Behavior> = match plan.task {
             AgentTask::Plan(task) => Arc::new(*task),
             AgentTask::Review(task) => Arc::new(CriticBehavior::new(*task)),
-            AgentTask::Work(task) => Arc::new(WorkerBehavior::new(*task)),
+            AgentTask::Work(task) => match self.machine.job().children.call_of(key.task_id) {
+                Some(call) => Arc::new(RelayBehavior(*task, Arc::clone(call))),
+                None => Arc::new(WorkerBehavior::new(*task)),
+            },
         };
         let arguments = AgentArguments {
             key,
@@ -640,7 +651,11 @@ impl LeadShell {
             self.arguments.services.ports.knowledge.release(job.job_id);
         }
         let services = &self.arguments.services;
-        if let Some(spec) = job.spec.as_ref().filter(|_| !job.job_id.is_shadow()) {
+        if let Some(spec) = job
+            .spec
+            .as_ref()
+            .filter(|_| !job.job_id.is_shadow() && !job.job_id.is_child())
+        {
             let took = services.outages.uptime().saturating_sub(self.began);
             metrics::job_ended(&spec.tenant, job.status, job.reason, took);
         }
@@ -704,7 +719,10 @@ async fn inheritance_of(
     let parent = point
         .map(|point| point.parent)
         .or(may_have_forks.then_some(job.job_id));
-    if let Some(family) = parent.zip(spec.filter(|spec| !spec.draft).map(|spec| &spec.tenant)) {
+    if let Some(family) = parent.zip(
+        spec.filter(|spec| !spec.draft && !job.job_id.is_child())
+            .map(|spec| &spec.tenant),
+    ) {
         Parent::add_live_forks(&*services.store, family, job.job_id, &mut inheritance).await?;
     }
     Parent::identify_calls(&*services.store, &ports.roles, &mut inheritance).await?;
@@ -720,7 +738,7 @@ async fn inherit(
 ) -> Result<Inheritance, ActorProcessingErr> {
     let parent = Parent::read(&*services.store, point.parent, job.job_id, point.at).await?;
     let is_draft = spec.is_some_and(|spec| spec.draft);
-    if parent.job.spec.is_none() && !is_draft {
+    if parent.job.spec.is_none() && !is_draft && !job.job_id.is_child() {
         // It could repeat the parent's writes.
         return Err(StoreError::NoJob { job_id: point.parent }.into());
     }

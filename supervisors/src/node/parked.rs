@@ -13,6 +13,7 @@ use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::knowledge::Knowledge;
 use anthill_contracts::ports::store::{Append, Lease, Store};
 
+use crate::lead::child_link::{ChildHost, ChildLink};
 use crate::lead::journal::{append_patiently, fold};
 use crate::lead::machine::{Cx, JobRequest, Lead, LeadInput, LeadStep};
 use crate::lead::shell::tell;
@@ -28,6 +29,7 @@ pub(super) async fn cancel(
     knowledge: &dyn Knowledge,
     clock: &dyn Clock,
     (job_id, node_id): (JobId, NodeId),
+    host: Option<&ChildHost>,
 ) -> Result<JobEnd, UserError> {
     let lease = store.take_lease(job_id, node_id).await?;
     let mut lead = Lead::new(fold(store, job_id).await?, lease.last_seq, Roles::none());
@@ -71,6 +73,11 @@ pub(super) async fn cancel(
                     }
                     inputs.push_back(LeadInput::Concluded { receipt_id, kept });
                 }
+                LeadStep::Child(order) if order.limits.is_none() => {
+                    let (_link, orders) = tokio::sync::watch::channel(order);
+                    inputs
+                        .push_back(Box::pin(ChildLink::new(store, host, orders).follow(clock, drop)).await?);
+                }
                 LeadStep::StopAgents => inputs.push_back(LeadInput::AgentsStopped),
                 _ => {}
             }
@@ -110,8 +117,8 @@ pub(super) async fn note(
             events.push(event);
             blobs.extend(blob);
         }
-        JobRequest::Compensate { .. } => {
-            return Err(UserError::new(&codes::DEFECT, "compensation needs a lead"));
+        JobRequest::Compensate { .. } | JobRequest::Relayed(_) => {
+            return Err(UserError::new(&codes::DEFECT, "this request needs a lead"));
         }
     }
     let is_open = !job.status.is_terminal();

@@ -29,7 +29,7 @@ impl Node {
         &self,
         store: &dyn Store,
         job_id: JobId,
-        tasks: &BTreeSet<TaskId>,
+        tasks: &BTreeMap<JobId, BTreeSet<TaskId>>,
         verdict: &JobVerdict,
     ) -> Result<VerdictResponse, UserError> {
         let on_run = RunVerdict {
@@ -38,7 +38,10 @@ impl Node {
             ..verdict.rating.into()
         };
         let teaching = teaching(store, job_id).await?;
-        let receipts = self.worker_receipts(store, job_id, tasks).await?;
+        let mut receipts = Vec::new();
+        for (job_id, tasks) in tasks {
+            receipts.extend(self.worker_receipts(store, *job_id, tasks).await?);
+        }
         check_receipts(verdict, receipts.len())?;
         // An earlier verdict may have reached another node.
         self.knowledge.catch_up().await?;

@@ -6,9 +6,10 @@ use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::{
     ApprovalId, ArtifactId, JobId, NodeId, ReceiptId, SignalId, StepId, TaskId, TenantId, ToolCallId,
 };
-use anthill_contracts::job::artifact::{ArtifactVersion, Review, Trust, Violation};
+use anthill_contracts::job::artifact::{ArtifactVersion, Review, Splice, Trust, Violation};
 use anthill_contracts::job::budget::{Amount, Dimension, Limits, Usd};
 use anthill_contracts::job::call::{ApprovalTerms, CallDecision, CallState, Decision, DeferredEnd, Verdict};
+use anthill_contracts::job::child::{Child, ChildPhase, ChildUsage, RelayedCall};
 use anthill_contracts::job::choice::{Choice, Subject, WeighedOption};
 use anthill_contracts::job::document::DocumentSlice;
 use anthill_contracts::job::event::{Escalation, JobEvent, Reuse};
@@ -301,9 +302,40 @@ pub fn events() -> Vec<JobEvent> {
             parent: JobId::new(1, 1),
             at: Some(reader(0)),
         }),
+        parent: None,
     });
     events.push(JobEvent::ProvenanceRecorded { provenance });
+    events.extend(team_events(reader(0)));
     events
+}
+
+/// A change to a shared artifact, a child job, and a call of that child.
+fn team_events(task_id: TaskId) -> [JobEvent; 3] {
+    let version = Arc::new(WorkspaceState::default().next_version(task_id, "log", &body("entry")));
+    let splice = Box::new(Splice::between("", "entry"));
+    let child = Arc::new(Child {
+        job_id: JobId::child(task_id, 0),
+        phase: ChildPhase::Paused(vec![task_id]),
+        seq: 7,
+        node: "one".to_owned(),
+        usage: ChildUsage::default(),
+    });
+    let call = Arc::new(RelayedCall {
+        caller: task_id,
+        run: 2,
+        role: "clerk".to_owned(),
+        call_id: version.key,
+        tool: "send".to_owned(),
+        args: [("to".to_owned(), "all".into())].into_iter().collect(),
+        reason: "it is due".to_owned(),
+        is_irreversible: true,
+        is_served: false,
+    });
+    [
+        JobEvent::SharedArtifactChanged { version, splice },
+        JobEvent::ChildChanged { task_id, child },
+        JobEvent::CallRelayed { task_id, call },
+    ]
 }
 
 /// A choice, a selection, and a call that waits.

@@ -4,7 +4,7 @@ use super::context::{sending, with_send};
 use super::*;
 
 /// Delegates all of these in one response, and then answers with the outcomes.
-fn delegating(call: &Call, subtasks: &[Value]) -> Response {
+pub(super) fn delegating(call: &Call, subtasks: &[Value]) -> Response {
     if !call.tool_outcomes().is_empty() {
         return script(call, &[]);
     }
@@ -23,14 +23,17 @@ fn delegating(call: &Call, subtasks: &[Value]) -> Response {
     call.asks(&asks)
 }
 
-fn parts(count: usize) -> Vec<Value> {
+pub(super) fn parts(count: usize) -> Vec<Value> {
     (0..count)
         .map(|number| json!({ "task": format!("part-{number}") }))
         .collect()
 }
 
 /// Returns a team whose solver delegates these subtasks to helpers.
-fn team_of(subtasks: Vec<Value>, helper: impl Fn(&Call) -> Response + Send + Sync + 'static) -> Team {
+pub(super) fn team_of(
+    subtasks: Vec<Value>,
+    helper: impl Fn(&Call) -> Response + Send + Sync + 'static,
+) -> Team {
     let team = Team::new(move |call| {
         if is(call, "solver") {
             delegating(call, &subtasks)
@@ -44,7 +47,7 @@ fn team_of(subtasks: Vec<Value>, helper: impl Fn(&Call) -> Response + Send + Syn
     team
 }
 
-fn approve_first(team: &Team, flags: &[&str]) -> Finished {
+pub(super) fn approve_first(team: &Team, flags: &[&str]) -> Finished {
     let listed = team.place.run(["approval", "list", "--json"]).stdout();
     let (_, rest) = listed.split_once("\"approval_id\"").expect("a call waits");
     let id = rest.split('"').nth(1).expect("an id");
@@ -66,7 +69,9 @@ fn the_guide_and_its_example_run_offline() {
         .ok();
     assert!(!planned.contains("another plan"), "{planned}");
     assert!(
-        told.contains("lead-sub2-sub2") && told.contains("About 4,000 a day."),
+        told.contains("│ ├ lead-sub2-sub2")
+            && told.contains("Rent: 3,000")
+            && told.contains("About 4,000 a day."),
         "{told}"
     );
     assert!(

@@ -107,7 +107,9 @@ class Postgres:
 class Daemon:
     """A daemon with default settings, on SQLite if it has no URL."""
 
-    def __init__(self, program: str, folder: Path, url: str | None) -> None:
+    def __init__(
+        self, program: str, folder: Path, url: str | None, config: str = ""
+    ) -> None:
         self.port, self.metrics_port, self.key = free_port(), free_port(), ""
         own = Path(tempfile.mkdtemp(dir=folder))
         (own / "anthill.toml").write_text(
@@ -115,11 +117,19 @@ class Daemon:
             f'[serve]\nlisten = "127.0.0.1:{self.port}"\n'
             "requests_per_second_max = 100000\n"
             f'folders.docs = "{folder}/docs"\nbundles.chain = "{folder}/chain"\n'
+            + config
         )
         self.command = [program, f"--data-dir={own}/d", f"--config={own}/anthill.toml"]
         node = [f"--store={url}", f"--node-address=127.0.0.1:{free_port()}"]
-        serve = [*self.command, "--log=warn", "serve", *(node if url else [])]
-        self.process = subprocess.Popen(serve, stdout=subprocess.DEVNULL)
+        self.serve = [*self.command, "--log=warn", "serve", *(node if url else [])]
+        self.start()
+
+    def start(self) -> None:
+        self.process = subprocess.Popen(self.serve, stdout=subprocess.DEVNULL)
+
+    def stop(self) -> None:
+        self.process.terminate()
+        self.process.wait()
 
     def ask(self, port: int, path: str, body: object = None) -> bytes:
         headers = {
@@ -174,15 +184,14 @@ class Daemon:
 
 @contextmanager
 def daemons(
-    program: str, folder: Path, url: str | None, count: int
+    program: str, folder: Path, url: str | None, count: int, config: str = ""
 ) -> Iterator[list[Daemon]]:
     """Starts daemons that share a key, and warms each up with one job."""
     with ExitStack() as stack:
         nodes = []
         for _ in range(count):
-            node = Daemon(program, folder, url)
-            stack.callback(node.process.wait)
-            stack.callback(node.process.terminate)
+            node = Daemon(program, folder, url, config)
+            stack.callback(node.stop)
             wait_for("a daemon", node.is_ready)
             nodes.append(node)
         create = ["key", "create", "bench", "--role=developer", "--tenant=bench"]

@@ -286,6 +286,7 @@ impl World {
         let agent = self.agent(no);
         let call = agent.call().expect("only a call has an intent");
         let intent = CallIntent {
+            loaded: None,
             following: Vec::new(),
             own_step: None,
             call_id: agent.call_id(call),

@@ -37,6 +37,7 @@ pub(super) struct Agent {
     /// Its calls, if it is a worker.
     pub(super) worker: Option<Worker>,
     pub(super) is_asking: bool,
+    is_relay: bool,
 }
 
 impl Agent {
@@ -68,14 +69,20 @@ pub(super) const fn model_call(tokens_out: u64) -> Amount {
 fn script_of(role: &str, dice: &mut Dice) -> Vec<Option<ToolCall>> {
     let parts = dice.between(1, 3);
     let mut call = |tool: &str, mut args: Value| {
-        if tool != "leader" {
+        if tool != "leader" && tool != "append_artifact" {
             args["wait_seconds"] = dice.pick(&[0.2, 600.0, 600.0]).into();
         }
         let (call, tool) = (String::new(), tool.to_owned());
         Some(ToolCall { call, tool, args })
     };
     match role {
-        "parent" => {
+        "scribe" => vec![
+            None,
+            call("append_artifact", json!({ "name": "log", "text": "ENTRY" })),
+            call("lock", json!({ "name": "door", "hold_seconds": 0.3 })),
+            None,
+        ],
+        "parent" | "chief" | "sublead" => {
             let calls = (0..parts).map(|_| call("delegate", json!({ "task": "a part" })));
             [None].into_iter().chain(calls).chain([None]).collect()
         }
@@ -129,6 +136,25 @@ impl World {
         {
             *choice = answer.as_str().into();
         }
+        for text in script
+            .iter_mut()
+            .flatten()
+            .filter_map(|call| call.args.get_mut("text"))
+        {
+            *text = key.task_id.to_string().into();
+        }
+        let relayed = self
+            .lead
+            .as_ref()
+            .and_then(|lead| lead.job().children.call_of(key.task_id));
+        if let Some(relayed) = relayed {
+            script = vec![None; plan.next_seq as usize];
+            script.push(Some(ToolCall {
+                call: String::new(),
+                tool: relayed.tool.clone(),
+                args: relayed.args.clone().into(),
+            }));
+        }
         let fails = work.node.part.is_some() && dice.one_in(8);
         let agent = Agent {
             key,
@@ -145,6 +171,7 @@ impl World {
                 )
             }),
             is_asking: false,
+            is_relay: relayed.is_some(),
         };
         self.agents.insert(no, agent);
         self.next_step(no);
@@ -174,6 +201,7 @@ impl World {
     pub(super) fn conclude(&mut self, no: AgentNo) {
         let agent = &self.agents[&no];
         let news = match &agent.answer {
+            _ if agent.is_relay => AgentEvent::Stopped,
             Some(answer) => posted(agent, answer),
             None => failed(ReasonCode::ContractViolation),
         };
@@ -190,6 +218,7 @@ impl World {
                 let following = (agent.seq + 1..)
                     .map_while(|seq| agent.call_at(seq).filter(|(_, call)| call.tool == "delegate"));
                 let intent = CallIntent {
+                    loaded: None,
                     following: following.collect(),
                     call_id,
                     call: Arc::new(call),
@@ -214,6 +243,7 @@ impl World {
             (AgentCommand::Durable(_), _) => self.next_step(no),
             (AgentCommand::Call(CallOrder::Stop), _) => self.say(no, AgentEvent::Stopped),
             (AgentCommand::Call(CallOrder::Return { output, .. }), _) => self.record_step(no, output.ok),
+            (AgentCommand::Call(CallOrder::Recorded(_)), _) => self.record_step(no, true),
             (order, _) => unreachable!("these agents never ask for {order:?}"),
         }
     }

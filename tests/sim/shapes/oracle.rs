@@ -29,7 +29,7 @@ pub(super) struct Oracle {
     pub(super) results: BTreeMap<String, Option<Digest>>,
     pub(super) reached: BTreeSet<String>,
     /// The output tokens that each task has really used.
-    billed: BTreeMap<TaskId, u64>,
+    pub(super) billed: BTreeMap<TaskId, u64>,
     /// The holder of each lock and leadership, and its expiry.
     holders: BTreeMap<String, (TaskId, u64)>,
     winner: Option<Value>,
@@ -171,9 +171,17 @@ impl Oracle {
             format!("{:?}", self.repeated)
         })?;
         let limit = job.spec.as_ref().and_then(|spec| spec.budget.tokens_out);
-        ensure(billed <= job.spent.tokens_out, CHARGED, || {
-            format!("{billed} billed, {:?} spent", job.spent)
-        })?;
+        // A paused parent still holds the grants of its running children.
+        let grants = job
+            .children
+            .of
+            .values()
+            .map(|child| job.ledger.held_by(child.reservation().1).tokens_out);
+        ensure(
+            billed <= job.spent.tokens_out + grants.sum::<u64>(),
+            CHARGED,
+            || format!("{billed} billed, {:?} spent", job.spent),
+        )?;
         ensure(
             limit.is_none_or(|limit| job.spent.tokens_out <= limit),
             WITHIN_BUDGET,

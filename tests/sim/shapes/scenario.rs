@@ -23,6 +23,9 @@ pub(super) fn roles() -> &'static Arc<Roles> {
             "picker",
             "parent",
             "peer",
+            "chief",
+            "sublead",
+            "scribe",
             "watcher",
             WORKER_ROLE,
         ]
@@ -36,6 +39,14 @@ pub(super) fn roles() -> &'static Arc<Roles> {
                 } else {
                     Run::Model
                 },
+                delegates: match name {
+                    "chief" => vec!["sublead".to_owned()],
+                    "sublead" => vec!["scribe".to_owned()],
+                    _ => Vec::new(),
+                },
+                spread: ["sublead", "scribe"].contains(&name),
+                restarts: (name == "sublead").then_some(1),
+                required: name == "scribe",
                 ..RoleSpec::default()
             };
             (name.to_owned(), Arc::new(role))
@@ -66,7 +77,7 @@ pub(super) fn draw(dice: &mut Dice) -> (Arc<JobSpec>, Plan) {
 
 fn node(dice: &mut Dice, index: u64) -> Value {
     let judge = dice.pick(&[None, Some("picker")]);
-    let mut node = match dice.index(13) {
+    let mut node = match dice.index(16) {
         0..4 => {
             let (n, select) = (
                 dice.between(2, 6),
@@ -88,6 +99,8 @@ fn node(dice: &mut Dice, index: u64) -> Value {
         }
         6 => json!({ "role": "parent" }),
         7 if index > 0 => json!({ "role": "watcher" }),
+        13 | 14 => json!({ "role": "chief" }),
+        15 => json!({ "kind": "map", "role": "scribe", "items": ["a", "b", "c"] }),
         10 | 11 => json!({ "role": WORKER_ROLE }),
         12 => json!({ "kind": "map", "role": WORKER_ROLE, "items": ["a", "b", "c"] }),
         _ => json!({ "kind": "map", "role": "peer", "items": ["a", "b", "c"] }),

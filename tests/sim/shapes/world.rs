@@ -6,6 +6,7 @@ use std::sync::Arc;
 use anthill_actors::agent::{AgentCommand, AgentKey};
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::{JobId, NodeId, StepId};
+use anthill_contracts::job::budget::Limits;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::spec::JobSpec;
@@ -13,11 +14,12 @@ use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::sources::Listing;
 use anthill_store::{decode_events, encode_events};
-use anthill_supervisors::lead::machine::{Cx, Lead, LeadBugs, LeadInput, LeadStep, Listed};
+use anthill_supervisors::lead::machine::{ChildOrder, Cx, Lead, LeadBugs, LeadInput, LeadStep, Listed};
 
 use super::agents::Agent;
 use super::oracle::Oracle;
 use super::scenario::{draw, roles};
+use super::tree::Tree;
 use crate::checks::{Breach, ensure};
 use crate::dice::Dice;
 use crate::schedule::{AgentNo, Channel, Schedule};
@@ -39,6 +41,8 @@ pub(super) enum Event {
     Reply(AgentNo),
     /// One of a worker's model calls ends.
     WorkerReply(AgentNo, StepId),
+    /// The child jobs advance, whether or not their parent has a lead.
+    Tick,
 }
 
 #[derive(Debug)]
@@ -54,16 +58,28 @@ pub(super) struct World {
     bugs: LeadBugs,
     is_flush_armed: bool,
     unsynced: VecDeque<(Vec<JobEvent>, Vec<Blob>)>,
-    frames: u64,
-    blobs: BTreeMap<Digest, Blob>,
+    pub(super) frames: u64,
+    pub(super) blobs: BTreeMap<Digest, Blob>,
     pub(super) agents: BTreeMap<AgentNo, Agent>,
     pub(super) started: AgentNo,
     /// How rarely the node and an agent crash.
     crashes: [Rarity; 2],
     pub(super) oracle: Oracle,
+    pub(super) tree: Tree,
 }
 
 impl World {
+    /// Returns the node of a new child job.
+    pub(super) fn child(&mut self, order: &ChildOrder) -> Result<Self, Breach> {
+        let mut child = Self::new(self.dice.any(), false, self.bugs);
+        child.seed = self.seed;
+        child.crashes = self.crashes;
+        child.oracle = Oracle::new(order.job_id);
+        child.unsynced.push_back((order.opening.clone(), Vec::new()));
+        child.sync()?;
+        Ok(child)
+    }
+
     pub(super) fn new(seed: u64, has_faults: bool, bugs: LeadBugs) -> Self {
         let mut dice = Dice::new(seed);
         let (spec, plan) = draw(&mut dice);
@@ -84,6 +100,7 @@ impl World {
             blobs: BTreeMap::new(),
             agents: BTreeMap::new(),
             started: 0,
+            tree: Tree::default(),
             crashes: if has_faults { crashes } else { [0; 2] },
         }
     }
@@ -93,11 +110,13 @@ impl World {
             let job = &self.oracle.job;
             if self.lead.is_none() {
                 if job.status.is_terminal() || matches!(job.reason, Some(ReasonCode::BudgetExhausted(_))) {
+                    self.conclude_tree()?;
                     return self.oracle.concluded();
                 }
-                self.begin()?;
+                self.begin(None)?;
             }
             match self.schedule.next() {
+                Some((_, (_, Event::Tick))) => self.tick()?,
                 Some((_, (epoch, event))) if epoch == self.epoch => self.handle(event)?,
                 Some(_) => {}
                 None => break,
@@ -115,7 +134,7 @@ impl World {
         ))
     }
 
-    fn handle(&mut self, event: Event) -> Result<(), Breach> {
+    pub(super) fn handle(&mut self, event: Event) -> Result<(), Breach> {
         let is_calm = self.schedule.now_ms() >= CALM_AT_MS;
         let [node_crashes, agent_crashes] = self.crashes.map(|rarity| !is_calm && self.dice.one_in(rarity));
         match event {
@@ -128,6 +147,7 @@ impl World {
                 );
             }
             Event::Input(input) => self.feed(*input)?,
+            Event::Tick => {}
             Event::Order(no, _) | Event::Reply(no) | Event::WorkerReply(no, _)
                 if !self.agents.contains_key(&no) => {}
             Event::Order(no, _) | Event::Reply(no) | Event::WorkerReply(no, _) if agent_crashes => {
@@ -140,8 +160,9 @@ impl World {
         Ok(())
     }
 
-    fn begin(&mut self) -> Result<(), Breach> {
+    pub(super) fn begin(&mut self, topup: Option<Limits>) -> Result<(), Breach> {
         self.epoch += 1;
+        self.tree.links.clear();
         self.is_flush_armed = false;
         self.lead = Some(Lead::with_bugs(
             self.oracle.job.clone(),
@@ -153,7 +174,7 @@ impl World {
             epoch: self.epoch,
             spec: Some(Arc::clone(&self.spec)),
             bundle: Vec::new(),
-            topup: None,
+            topup,
             invalid: None,
             request: None,
         })
@@ -207,7 +228,7 @@ impl World {
             .after(delay_ms, (self.epoch, Event::Input(Box::new(input))));
     }
 
-    fn feed(&mut self, input: LeadInput) -> Result<(), Breach> {
+    pub(super) fn feed(&mut self, input: LeadInput) -> Result<(), Breach> {
         let lead = self.lead.as_mut().expect("only a running lead has events");
         let now_ms = self.schedule.now_ms();
         let cx = Cx {
@@ -267,6 +288,7 @@ impl World {
                 let found = Ok(reading.found(&self.blobs));
                 self.input_after(0, LeadInput::Read { reading, found });
             }
+            LeadStep::Child(order) => self.link(order),
             LeadStep::StartAgent(plan) => self.start_agent(&plan),
             LeadStep::Tell(key, order) => {
                 if let Some(no) = self.agent_of(key) {
@@ -299,7 +321,10 @@ impl World {
                 })?;
                 self.lead = None;
             }
-            LeadStep::OpenBlackboard { .. } | LeadStep::ShowVersion(_) | LeadStep::StopWaiting(_) => {}
+            LeadStep::OpenBlackboard { .. }
+            | LeadStep::ShowVersion(_)
+            | LeadStep::StopWaiting(_)
+            | LeadStep::Reply(_) => {}
             step => unreachable!("these jobs have no documents, knowledge or planner: {step:?}"),
         }
         Ok(())

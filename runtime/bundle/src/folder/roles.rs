@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anthill_contracts::id::is_name;
-use anthill_contracts::job::bundle::{DEPTH_MAX, EVERY_TOOL, RoleSpec, Run, TEXT};
+use anthill_contracts::job::bundle::{CLAIM_TOOL, DEPTH_MAX, EVERY_TOOL, RoleInput, RoleSpec, Run, TEXT};
 use anthill_contracts::job::spec::ReviewSpec;
 use anthill_contracts::job::wait::DELEGATE;
 use anthill_contracts::ports::model::{ModelSettings, ToolChoice};
@@ -16,6 +16,25 @@ use crate::templates::{self, Slot};
 
 /// The smallest `compact_tokens`; a summary of less saves nothing.
 const COMPACT_TOKENS_MIN: u32 = 500;
+
+/// Maximum number of restarts of a subtask.
+const RESTARTS_MAX: u32 = 8;
+
+/// Returns why a role cannot work in a child job.
+fn obstacle_to_spreading(role: &RoleSpec) -> Option<&'static str> {
+    if role.run != Run::Model {
+        Some("is not run by a model")
+    } else if role.proposes {
+        Some("has `proposes`")
+    } else if role.input == RoleInput::Outputs {
+        Some("has `input: outputs`")
+    } else {
+        role.tools
+            .iter()
+            .any(|tool| tool == CLAIM_TOOL)
+            .then_some("has the tool `claim`")
+    }
+}
 
 impl Reader<'_> {
     pub(super) fn roles(&mut self) {
@@ -141,6 +160,9 @@ impl Reader<'_> {
             delegates: own.delegates,
             depth_max: own.depth_max,
             compact_tokens: own.compact_tokens,
+            spread: own.spread,
+            restarts: own.restarts,
+            required: own.required,
         };
         self.tool_choice(&role, at("tool_choice"));
         self.context(&role, &at);
@@ -164,6 +186,13 @@ impl Reader<'_> {
                 at("depth_max"),
                 format!("invalid `depth_max`: expected 1 to {DEPTH_MAX}"),
                 "choose another number",
+            );
+        }
+        if role.restarts.is_some_and(|restarts| restarts > RESTARTS_MAX) {
+            self.flaw(
+                at("restarts"),
+                format!("invalid `restarts`: expected 0 to {RESTARTS_MAX}"),
+                "choose a smaller number",
             );
         }
         if !role.delegates.is_empty() && !role.tools.iter().any(|tool| tool == DELEGATE) {
@@ -242,19 +271,27 @@ impl Reader<'_> {
             for delegate in bundle.delegates_of(name) {
                 let what = match bundle.role(delegate) {
                     None => "does not exist",
-                    Some(other) if !works(other) || other.proposes || other.compose.is_some() => {
-                        "cannot work on a subtask"
-                    }
+                    Some(other) if !works(other) || other.compose.is_some() => "cannot work on a subtask",
                     Some(_) => continue,
                 };
-                let remedy =
-                    "list roles of this bundle in `delegates`, without `compose` or `proposes`".to_owned();
+                let remedy = "list roles of this bundle in `delegates`, without `compose`".to_owned();
                 flaws.push((
                     file.clone(),
                     1,
                     format!("the role delegates to `{delegate}`, which {what}"),
                     remedy,
                 ));
+            }
+            for member in bundle.with_delegates(role.spread.then_some(name.as_str())) {
+                if let Some(why) = bundle.role(member).and_then(|role| obstacle_to_spreading(role)) {
+                    let message = format!("the role cannot run as a child job, because `{member}` {why}");
+                    flaws.push((
+                        file.clone(),
+                        1,
+                        message,
+                        "remove `spread`, or set it on the roles below instead".to_owned(),
+                    ));
+                }
             }
             let Some(critic) = role.critic() else { continue };
             let (what, remedy) = match bundle.roles.get(critic) {

@@ -99,6 +99,7 @@ impl HeldVersion {
     /// What reviews said of it. What came of a proposal was reviewed with that.
     fn reviewed(&self) -> String {
         match &self.proposer {
+            Some(node) if self.node.is_none() => format!("changed by {node}"),
             Some(node) => format!("proposed by {node}"),
             None => self.row.reviews.iter().map(verdict).collect::<Vec<_>>().join(" "),
         }

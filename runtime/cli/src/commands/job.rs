@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use anthill_api::team::{TeamMember, branch};
 use anthill_contracts::id::{JobId, ModelName, TaskId};
 use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::event::{Frame, JobEvent};
@@ -207,6 +208,9 @@ async fn show(
     }
     let next = next_of(jobs, &job, call).await?;
     show_head((&job, next), console)?;
+    if let Some(parent) = job.row.parent() {
+        console.line(format!("  parent     {parent}"))?;
+    }
     if job.is_led && job.row.status == JobStatus::Running {
         // The job is shown even if its node cannot say what it waits for.
         let reasons = jobs.why(job_id).await.map(|why| why.reasons).unwrap_or_default();
@@ -253,7 +257,11 @@ async fn show(
     fields.lines(10).try_for_each(|line| console.line(line))?;
     console.line("")?;
     let parked = ledger::parked(jobs, &job.row, usize::MAX).await?;
-    show_tasks((&job, &tasks), &parked, console)?;
+    show_tasks(
+        (&job, &TeamMember::all(jobs, job_id, tasks).await?),
+        &parked,
+        console,
+    )?;
     if !summed.is_empty() {
         console.line("")?;
         console.line(tables::rows(&tiers::table(&summed)))?;
@@ -339,15 +347,23 @@ fn degraded(tasks: &[TaskRow]) -> Option<String> {
 }
 
 fn show_tasks(
-    (job, tasks): (&JobView, &[TaskRow]),
+    (job, members): (&JobView, &[TeamMember]),
     parked: &BTreeMap<TaskId, CallState>,
     console: &mut Console,
 ) -> Result<(), Failure> {
     let head = [
         "TASK", "NODE", "ITEM", "STATE", "TRY", "TIME", "SCORE", "COST", "MODEL", "REASON",
     ];
+    let mut head = head.to_vec();
+    let is_team = members
+        .iter()
+        .any(|member| member.depth > 0 || member.runs_on.is_some());
+    head.splice(2..2, ["ROLE", "RUNS ON"].into_iter().filter(|_| is_team));
     let mut table = tables::table(head);
-    for task in tasks {
+    for TeamMember {
+        task, depth, runs_on, ..
+    } in members
+    {
         let state = match (&task.reused, parked.get(&task.task_id)) {
             (Some(reuse), _) => format!("reused from {}", reuse.job_id),
             (None, Some(state)) if !task.status.is_terminal() => view::call::state(*state).to_owned(),
@@ -369,9 +385,9 @@ fn show_tasks(
             (None, Some(detail)) => words::shortened(detail, 80),
             (None, None) => answer_of(task).map_or_else(String::new, |answer| format!("answered: {answer}")),
         };
-        table.add_row([
+        let mut row = vec![
             task.task_id.to_string(),
-            task.node.clone(),
+            branch(*depth) + &task.node,
             words::name(task.label.as_deref().unwrap_or_default()).into_owned(),
             state,
             task.attempt.to_string(),
@@ -380,10 +396,18 @@ fn show_tasks(
             cost,
             task.model.as_ref().map_or_else(String::new, ToString::to_string),
             reason,
-        ]);
+        ];
+        row.splice(
+            2..2,
+            [&task.role, runs_on]
+                .into_iter()
+                .filter(|_| is_team)
+                .map(|name| name.clone().unwrap_or_default()),
+        );
+        table.add_row(row);
     }
     console.line(tables::rows(&table))?;
-    if tasks.iter().any(|task| task.estimated) {
+    if members.iter().any(|member| member.task.estimated) {
         console.line("~ token usage is incomplete; the reserved maximum was charged instead")?;
     }
     Ok(())

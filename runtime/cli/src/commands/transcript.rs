@@ -1,5 +1,6 @@
 //! `anthill job transcript`: what models were asked for a task, and what they answered.
 
+use anthill_api::team::{TeamMember, steps_of};
 use anthill_api::transcript::{StepReader, TranscriptStep};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -19,10 +20,13 @@ pub(super) async fn print(
     console: &mut Console,
 ) -> Result<u8, Failure> {
     let job_id = prefix::job(jobs, job).await?;
-    let tasks = jobs.tasks(job_id).await?;
+    let members = TeamMember::all(jobs, job_id, jobs.tasks(job_id).await?).await?;
+    let tasks: Vec<TaskRow> = members.iter().map(|member| member.task.clone()).collect();
     let task = prefix::task(&tasks, task)?;
+    let member = members.iter().find(|member| member.task.task_id == task.task_id);
+    let (job_id, task_id) = steps_of(member.map_or(job_id, |member| member.job_id), task);
     let steps = jobs.steps(job_id).await?;
-    let steps = steps.iter().filter(|step| step.task_id == task.task_id);
+    let steps = steps.iter().filter(|step| step.task_id == task_id);
     let steps: Vec<&StepRow> = steps
         .filter(|step| wanted.is_none_or(|wanted| step.seq == wanted))
         .collect();

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use anthill_api::team::{branch, in_tree_order};
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, ModelName, TaskId};
 use anthill_contracts::job::artifact::Review;
@@ -241,7 +242,23 @@ impl Progress {
             return Vec::new();
         };
         let nodes = state.plan.iter().flat_map(Plan::iter).zip(&state.nodes);
-        nodes.map(|(node, state)| NodeProgress::of(node, state)).collect()
+        let nodes = nodes.enumerate().filter(|(_, (node, _))| !node.is_relay());
+        let nodes = in_tree_order(nodes, |(index, (node, _))| {
+            (
+                *index,
+                node.parent().and_then(|parent| state.tasks.get(&parent)?.node),
+            )
+        });
+        nodes
+            .into_iter()
+            .map(|(depth, (_, (node, tasks)))| {
+                let mut progress = NodeProgress::of(node, tasks);
+                if depth > 0 {
+                    progress.id = branch(depth) + node.role.as_ref().unwrap_or(&node.id);
+                }
+                progress
+            })
+            .collect()
     }
 
     /// What was spent.
@@ -326,6 +343,7 @@ fn note_of(state: &JobState, event: &JobEvent, next: &[JobEvent]) -> Option<Note
             node: node.clone(),
             detail: detail.clone(),
         },
+        JobEvent::PlanPatched { patch, .. } if patch.add.iter().any(|node| node.is_relay()) => return None,
         JobEvent::PlanPatched { patch, reason, .. } => Note::Replanned {
             nodes: patch.add.iter().map(|node| node.id.clone()).collect(),
             reason: reason.clone(),
@@ -426,7 +444,7 @@ fn gives_up(event: &JobEvent, task: TaskId) -> bool {
 /// How a task ended that a plan has announced.
 fn end_of(state: &JobState, task_id: TaskId) -> Option<TaskEnd> {
     let task = state.tasks.get(&task_id)?;
-    let (index, node) = state.node_of(task_id)?;
+    let (index, node) = state.node_of(task_id).filter(|(_, node)| !node.is_relay())?;
     let node = NodeProgress::of(node, &state.nodes[index]);
     Some(TaskEnd {
         task: name_of(state, task_id),

@@ -55,7 +55,8 @@ pub(super) async fn page(visit: &Visit, job_id: &str, rest: &[&str]) -> Result<O
         p.goal { (shortened(&job.goal, 2000)) }
         p.muted {
             code.id { (id) } " · tenant " (job.tenant) @if let Some(bundle) = &job.bundle { " · bundle " (bundle) }
-            " · " (time(job.submitted_at)) @if let Some(submitter) = &job.submitter { " by " (submitter) }
+            " · " (time(job.submitted_at)) @if let Some(parent) = job.parent() { " · child of " (job_link(parent)) }
+            @if let Some(submitter) = &job.submitter { " by " (submitter) }
         }
         nav.tabs aria-label="Job" { @for (path, name) in TABS { a href={ "jobs/" (id) (path) } aria-current=[(path == tab).then_some("page")] { (name) } } }
         (content)

@@ -124,7 +124,7 @@ pub(super) async fn artifacts(visit: &Visit, job: &JobRow) -> Markup {
             @let (path, name) = (format!("jobs/{}/artifacts/{}", job.job_id, version.body), format!("{}, version {}", version.name, version.version));
             tr {
                 td.main { a href=(url(&path, &[("name", &name)])) { (version.name) } " " small.muted { (version.model) } }
-                td.text { @match tasks.iter().find(|task| task.task_id == version.owner) { Some(task) => (task_link(job, task)), None => (short_id(version.owner)) } }
+                td.text { @match tasks.iter().find(|task| task.task_id == version.change.as_ref().map_or(version.owner, |change| change.by)) { Some(task) => (task_link(job, task)), None => (short_id(version.owner)) } }
                 td { (version.version) @if let Some(parent) = version.parent { " · " a href=(url(&path, &[("name", &name), ("from", &parent.to_string())])) { "diff" } } }
                 td.text { @match reviews.last() {
                     Some(review) if review.accepted() => (badge("accepted")),

@@ -49,6 +49,49 @@ pub struct Change {
     pub by: TaskId,
 }
 
+/// The difference between two versions of a text.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Splice {
+    /// The offset of the first byte that differs.
+    pub at: usize,
+    /// The number of bytes that are removed there.
+    pub removed: usize,
+    /// The text that replaces them.
+    pub text: String,
+}
+
+impl Splice {
+    /// Returns the splice that turns one text into another.
+    pub fn between(old: &str, new: &str) -> Self {
+        let is_equal = |(one, other): &(u8, u8)| one == other;
+        let at = if new.starts_with(old) {
+            old.len()
+        } else {
+            old.floor_char_boundary(old.bytes().zip(new.bytes()).take_while(is_equal).count())
+        };
+        let tail = old[at..]
+            .bytes()
+            .rev()
+            .zip(new[at..].bytes().rev())
+            .take_while(is_equal)
+            .count();
+        let tail = old.len() - old.ceil_char_boundary(old.len() - tail);
+        Self {
+            at,
+            removed: old.len() - tail - at,
+            text: new[at..new.len() - tail].to_owned(),
+        }
+    }
+
+    /// Applies it, unless it does not fit the text.
+    pub fn apply(&self, text: &mut String) {
+        let range = self.at..self.at.saturating_add(self.removed);
+        if text.get(range.clone()).is_some() {
+            text.replace_range(range, &self.text);
+        }
+    }
+}
+
 /// Provenance of a value's content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]

@@ -110,6 +110,20 @@ pub struct Amount {
 }
 
 impl Amount {
+    /// Returns the amount that has a function's value in each dimension.
+    pub fn from_fn(value: impl Fn(Dimension) -> u64) -> Self {
+        Self {
+            tokens_in: value(Dimension::TokensIn),
+            tokens_out: value(Dimension::TokensOut),
+            usd_micro: value(Dimension::Usd),
+            tool_calls: value(Dimension::ToolCalls),
+            steps: value(Dimension::Steps),
+            wall_ms: value(Dimension::Wall),
+            agents: value(Dimension::Agents),
+            search_steps: value(Dimension::SearchSteps),
+        }
+    }
+
     /// Nothing at all.
     pub const ZERO: Self = Self {
         tokens_in: 0,

@@ -251,6 +251,7 @@ impl From<BundleRef> for String {
 
 /// Who works on a node of a plan.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent settings")]
 pub struct RoleSpec {
     /// What it does, in a sentence; a model that writes plans reads it.
     pub description: String,
@@ -320,6 +321,15 @@ pub struct RoleSpec {
     /// Tokens of turns after which its model summarizes the conversation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compact_tokens: Option<u32>,
+    /// Whether its subtasks and map items run as child jobs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub spread: bool,
+    /// How often a failed subtask of this role starts over.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restarts: Option<u32>,
+    /// Whether a failed subtask of this role fails the task that delegated it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub required: bool,
 }
 
 /// The name of the role in which a `tool` node calls a tool of its bundle. No file can have it.

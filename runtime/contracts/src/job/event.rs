@@ -11,9 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::digest::Digest;
 use crate::id::{ApprovalId, JobId, ModelName, NodeId, ReceiptId, StepId, TaskId, ToolCallId};
-use crate::job::artifact::{ArtifactVersion, Review};
+use crate::job::artifact::{ArtifactVersion, Review, Splice};
 use crate::job::budget::{Amount, Dimension, Limits};
 use crate::job::call::{CallDecision, CallState, DeferredEnd, Verdict, arguments_blob};
+use crate::job::child::{Child, RelayedCall};
 use crate::job::choice::Choice;
 use crate::job::level::Level;
 use crate::job::obstacle::Obstacle;
@@ -34,7 +35,7 @@ use crate::ports::clock::Timestamp;
 /// adds mismatches of replay; format 8 adds shapes of nodes, choices, waiting calls, cached answers and provenance; format 9
 /// adds the task and the credit of lessons to receipts; format 10 adds the identity of writes and the message of a failed call;
 /// format 11 adds the arrival of a model call and the names of its response; format 12 adds the chains of its request.
-pub const EVENT_FORMAT: u8 = 12;
+pub const EVENT_FORMAT: u8 = 13;
 
 /// An event in a job's journal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -481,6 +482,27 @@ pub enum JobEvent {
         /// Its origin.
         provenance: Box<Provenance>,
     },
+    /// A shared artifact has a new version, whose body is stored only as this difference.
+    SharedArtifactChanged {
+        /// The version.
+        version: Arc<ArtifactVersion>,
+        /// Its difference from the previous one.
+        splice: Box<Splice>,
+    },
+    /// A run of a child job was granted its budget, was placed on a node, or has ended and is charged.
+    ChildChanged {
+        /// The task that the child works on.
+        task_id: TaskId,
+        /// Its new state.
+        child: Arc<Child>,
+    },
+    /// A child job has asked for a tool call.
+    CallRelayed {
+        /// The relay task that makes it.
+        task_id: TaskId,
+        /// The call.
+        call: Arc<RelayedCall>,
+    },
 }
 
 /// A question as a person sees it.
@@ -578,6 +600,9 @@ impl JobEvent {
             Self::WaitStarted { .. } => "wait_started",
             Self::WaitEnded { .. } => "wait_ended",
             Self::ProvenanceRecorded { .. } => "provenance_recorded",
+            Self::SharedArtifactChanged { .. } => "shared_artifact_changed",
+            Self::ChildChanged { .. } => "child_changed",
+            Self::CallRelayed { .. } => "call_relayed",
         }
     }
 

@@ -523,9 +523,14 @@ impl PlanNode {
     /// Returns the task that has delegated it, if it is a subtask.
     pub fn parent(&self) -> Option<TaskId> {
         match self.part.as_deref()? {
-            Part::Subtask { parent, .. } => Some(*parent),
+            Part::Subtask { parent, .. } | Part::Relay { parent } => Some(*parent),
             _ => None,
         }
+    }
+
+    /// Whether it makes the calls of an agent in a child job.
+    pub fn is_relay(&self) -> bool {
+        matches!(self.part.as_deref(), Some(Part::Relay { .. }))
     }
 
     /// Whether it is an attempt, a statement or the judge of this node.

@@ -55,10 +55,12 @@ impl Posted {
         let seq = frame.seq;
         let numbered = (1..).zip(&frame.events);
         numbered.filter_map(move |(event, happened)| match happened {
-            JobEvent::ArtifactPosted { version, .. } => Some(Self {
-                cursor: Cursor { frame: seq, event },
-                version: Arc::clone(version),
-            }),
+            JobEvent::ArtifactPosted { version, .. } | JobEvent::SharedArtifactChanged { version, .. } => {
+                Some(Self {
+                    cursor: Cursor { frame: seq, event },
+                    version: Arc::clone(version),
+                })
+            }
             _ => None,
         })
     }

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::digest::Digest;
 use crate::id::{JobId, ModelName, NAME_CHARS_MAX, TaskId};
+use crate::job::child::ParentTask;
 
 /// The origin of a job.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
@@ -17,6 +18,9 @@ pub struct Provenance {
     pub trial: Option<Trial>,
     /// The job that it was forked from.
     pub fork: Option<ForkPoint>,
+    /// The task that it works on, if it is a child job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parent: Option<ParentTask>,
 }
 
 /// A job's part in a rollout.

@@ -5,6 +5,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::digest::Digest;
 use crate::id::{ModelName, TaskId, ToolCallId};
 use crate::job::budget::{Millis, Usd};
 
@@ -233,6 +234,16 @@ pub enum Part {
         parent: TaskId,
         /// Its call of `delegate`.
         call_id: ToolCallId,
+        /// If its role proposes: the artifact's newest version at the time of that call.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        base: Option<Digest>,
+    },
+    /// The subtask that a child job works on for its parent.
+    Assignment,
+    /// A task that makes the calls of an agent in a child job.
+    Relay {
+        /// The task that the child works on.
+        parent: TaskId,
     },
 }
 
@@ -241,7 +252,7 @@ impl Part {
     pub const fn sample(&self) -> u32 {
         match self {
             Self::Attempt { number, .. } | Self::Statement { speaker: number, .. } => *number,
-            Self::Collapsed | Self::Judge | Self::Subtask { .. } => 0,
+            Self::Collapsed | Self::Judge | Self::Subtask { .. } | Self::Assignment | Self::Relay { .. } => 0,
         }
     }
 }

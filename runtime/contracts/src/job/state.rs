@@ -33,24 +33,28 @@ use crate::ports::clock::Timestamp;
 use crate::ports::model::{Billing, ModelWarning};
 use crate::ports::store::JobStatus;
 
+pub use children::Children;
 pub use claims::Claims;
 pub use ledger::{Compensation, EffectLedger, LedgerEntry};
 pub use nodes::{NodeStanding, NodeState};
 pub use questions::{Question, Questions};
 pub use reopening::Base;
 pub use scores::Scores;
+pub use shared::{SharedArtifact, SharedArtifacts};
 pub use tasks::Tasks;
 pub use tiers::RefusedTier;
 pub use waits::{Ballots, Grant, WaitState, Waits};
 pub use workspace::{APPLYING, TaskCopy, WorkspaceState};
 
 mod calls;
+mod children;
 mod claims;
 mod ledger;
 mod nodes;
 mod questions;
 mod reopening;
 mod scores;
+mod shared;
 mod tasks;
 mod tiers;
 mod waits;
@@ -157,6 +161,12 @@ pub struct JobState {
     /// Whether it has ever ended, so that it may have live forks.
     #[serde(default)]
     pub has_ended: bool,
+    /// Its shared artifacts.
+    #[serde(default)]
+    pub shared: SharedArtifacts,
+    /// Its child jobs.
+    #[serde(default)]
+    pub children: Children,
 }
 
 /// What a job began with: whatever is drawn by lot for one of its tasks follows from it.
@@ -370,6 +380,8 @@ impl JobState {
             choices: Vec::new(),
             provenance: None,
             has_ended: false,
+            shared: SharedArtifacts::default(),
+            children: Children::default(),
         }
     }
 
@@ -415,13 +427,16 @@ impl JobState {
     pub fn has_agent(&self, task_id: TaskId) -> bool {
         self.node_of(task_id).map_or_else(
             || task_id == TaskId::planning(self.job_id),
-            |(_, node)| node.has_agent(),
+            |(_, node)| node.has_agent() && !node.is_relay(),
         )
     }
 
     /// Takes one event in. Answers with the positions of the tasks that it changed.
     pub fn apply(&mut self, event: &JobEvent) -> Vec<usize> {
         self.calls.begin_event();
+        if self.keeps_history {
+            self.shared.apply(event);
+        }
         if self.has_workspace() {
             self.apply_to_workspace(event);
         }
@@ -464,6 +479,8 @@ impl JobState {
             JobEvent::WorkClaimed { task_id, name } => self.claims.grant((name, *task_id), &self.tasks),
             JobEvent::WaitStarted { wait } => self.waits.start(wait, &self.tasks),
             JobEvent::WaitEnded { task_id, outcome } => self.waits.end(*task_id, outcome, &self.tasks),
+            JobEvent::ChildChanged { task_id, child } => return vec![self.change_child(*task_id, child)],
+            JobEvent::CallRelayed { task_id, call } => self.relay_call(*task_id, call),
             JobEvent::ChoiceMade { choice } => self.note_choice(choice),
             JobEvent::ProvenanceRecorded { provenance } => self.provenance = Some(provenance.clone()),
             JobEvent::CallDecided { .. }
@@ -495,7 +512,9 @@ impl JobState {
     /// Whether a task waits for a person, a subtask or other tasks.
     pub fn is_blocked(&self, task_id: TaskId) -> bool {
         let wait = self.waits.of(task_id, &self.tasks);
-        self.calls.blocks(task_id) || wait.is_some_and(|wait| wait.outcome.is_none())
+        self.calls.blocks(task_id)
+            || self.awaits_relay(task_id)
+            || wait.is_some_and(|wait| wait.outcome.is_none())
     }
 
     fn note_choice(&mut self, choice: &Choice) {
@@ -606,6 +625,7 @@ impl JobState {
         match event {
             JobEvent::TaskStarted { task_id, attempt } => Some(self.start_task(*task_id, *attempt)),
             JobEvent::TaskParked { task_id } => self.park(*task_id),
+
             JobEvent::TaskResumed { task_id } => {
                 let position = self.tasks.position(task_id)?;
                 Some(self.run(position, self.tasks[position].attempt))

@@ -1,11 +1,14 @@
 //! Tool calls that the lead answers, at once or after a wait: delegation, and coordination between the tasks of a job.
 
+use std::sync::Arc;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::digest::Digest;
 use crate::id::{TaskId, ToolCallId};
 use crate::job::budget::Amount;
+use crate::job::child::RelayedCall;
 use crate::ports::clock::Timestamp;
 
 /// The tool that starts a subtask.
@@ -15,7 +18,18 @@ pub const DELEGATE: &str = "delegate";
 pub const EXPAND: &str = "expand";
 
 /// The tools that the lead answers. A role has one only if it names it, and a bundle's own tool may have the same name.
-pub const LEAD_TOOLS: [&str; 7] = [DELEGATE, EXPAND, "lock", "leader", "barrier", "vote", "subscribe"];
+pub const LEAD_TOOLS: [&str; 10] = [
+    DELEGATE,
+    EXPAND,
+    "lock",
+    "leader",
+    "barrier",
+    "vote",
+    "subscribe",
+    "read_artifact",
+    "append_artifact",
+    "edit_artifact",
+];
 
 /// A call that waits for its outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -91,6 +105,17 @@ pub enum Wanted {
         /// The last version that the caller knows.
         after: u32,
     },
+    /// A version of a shared artifact. A read or a change of any artifact that does not wait has `after` 0.
+    Artifact {
+        /// Its name.
+        name: String,
+        /// The last version that the caller knows.
+        after: u32,
+        /// The first byte to return.
+        offset: usize,
+    },
+    /// The outcome of a call that the parent job makes.
+    Parent(Arc<RelayedCall>),
 }
 
 /// The outcome of a waiting call.

@@ -18,6 +18,7 @@ use crate::id::{JobId, ModelName, NodeId, StepId, TaskId, TenantId};
 use crate::job::artifact::{ArtifactVersion, Review};
 use crate::job::budget::Amount;
 use crate::job::call::CallCounts;
+use crate::job::child::Child;
 use crate::job::event::{Frame, JobEvent, Reuse};
 use crate::job::level::Level;
 use crate::job::obstacle::Obstacle;
@@ -366,6 +367,11 @@ pub struct JobRow {
 }
 
 impl JobRow {
+    /// Returns its parent, if it is a child job.
+    pub fn parent(&self) -> Option<JobId> {
+        Some(self.provenance.as_ref()?.parent.as_ref()?.job_id)
+    }
+
     /// The code of how it has ended or paused, which says what to do; `None` where it has ended well.
     pub fn code(&self) -> Option<&'static Code> {
         match (self.status, self.reason) {
@@ -509,6 +515,9 @@ pub struct TaskRow {
     /// Time at which the latest attempt started, or restarted under another lead.
     #[serde(default)]
     pub attempt_at: Option<Timestamp>,
+    /// The child job that works on the task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub child: Option<Arc<Child>>,
 }
 
 /// A question that a task asks a person.

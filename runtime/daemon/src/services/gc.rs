@@ -146,6 +146,7 @@ struct Listed {
     has_doubt: bool,
     /// Whether it paused with a partial result.
     is_partial: bool,
+    parent: Option<JobId>,
 }
 
 /// Why an ended job goes.
@@ -405,18 +406,26 @@ impl Collector {
         for (tenant, mut ended) in self.ended(&serve, now).await? {
             let keep = serve.tenant(&tenant).keep.unwrap_or(serve.keep.jobs);
             let (mut surplus, sizes) = disk.surplus(&tenant).await;
-            ended.sort_unstable_by_key(|job| (job.updated_at, job.job_id));
+            ended.sort_unstable_by_key(|job| (job.job_id.is_child(), job.updated_at, job.job_id));
             for Listed {
                 job_id,
                 seq,
                 updated_at,
                 is_partial,
+                parent,
                 ..
             } in ended
             {
                 let keep = serve.keep.partial.filter(|_| is_partial).unwrap_or(keep);
                 let age = Millis(now.0.saturating_sub(updated_at.0));
-                let Some(cause) = cause((age, keep), surplus) else {
+                let cause = match parent {
+                    // A child goes with its parent.
+                    Some(parent) => (gone.contains(&parent)
+                        || self.arguments.store.job(parent).await?.is_none())
+                    .then_some(Cause::Age),
+                    None => cause((age, keep), surplus),
+                };
+                let Some(cause) = cause else {
                     continue;
                 };
                 // A person who keeps it now is heard, or is told that there is no such job.
@@ -484,6 +493,7 @@ impl Collector {
                     is_partial: job.code() == Some(&codes::JOB_PARTIAL)
                         || (job.status == JobStatus::Paused
                             && job.reason.is_some_and(ReasonCode::ends_partial)),
+                    parent: job.parent(),
                     tenant: job.tenant,
                     seq: job.seq,
                     updated_at: job.updated_at,

@@ -6,7 +6,7 @@
 //! because a request is dropped wherever it stands when its connection breaks, and a run must not be left half begun.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use acting::Acting;
@@ -49,6 +49,7 @@ mod acting;
 mod audit;
 mod bodies;
 mod calls;
+mod children;
 mod claims;
 mod commands;
 mod comparing;
@@ -128,6 +129,8 @@ struct Shared {
     is_serving: AtomicBool,
     /// How often it has gone on with held jobs.
     liftings: AtomicU64,
+    /// The number of child jobs that this node has placed.
+    placements: AtomicUsize,
     bodies: Arc<Bodies>,
     /// Only a daemon has rollouts.
     rollouts: OnceLock<Arc<Rollouts>>,
@@ -212,13 +215,16 @@ impl JobService {
             changed: Notify::new(),
             is_serving: AtomicBool::default(),
             liftings: AtomicU64::default(),
+            placements: AtomicUsize::default(),
             bodies: Arc::default(),
             rollouts: OnceLock::new(),
         };
-        Self {
+        let service = Self {
             shared: Arc::new(shared),
             tasks: Tasks::default(),
-        }
+        };
+        service.host_children();
+        service
     }
 
     /// Lets rollouts place new jobs and count their ends.
@@ -242,6 +248,7 @@ impl JobService {
         let mut count = 0;
         if shared.cluster.is_shared() {
             commands::serve(self);
+            self.serve_children();
             shared.publish_card().await?;
             self.tasks.spawn(claims::keep_card(Arc::clone(shared)));
             self.tasks.spawn(claims::record_outages(Arc::clone(shared)));

@@ -71,6 +71,9 @@ fn golden_frames_decode() {
 /// Returns the first format that has this kind of event.
 const fn first_format(event: &JobEvent) -> u8 {
     match event {
+        JobEvent::SharedArtifactChanged { .. }
+        | JobEvent::ChildChanged { .. }
+        | JobEvent::CallRelayed { .. } => 13,
         JobEvent::ChoiceMade { .. }
         | JobEvent::ResultSelected { .. }
         | JobEvent::WaitStarted { .. }

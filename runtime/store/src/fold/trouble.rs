@@ -37,6 +37,16 @@ impl Failures {
         }
         match (event, changed.first()) {
             (JobEvent::StepRecorded { step, .. }, Some(position)) => self.note_step(job, step, *position),
+            (JobEvent::ChildChanged { child, .. }, Some(position)) => {
+                for (tool, failed) in &child.usage.failed_tools {
+                    let failures = self.tools.entry(tool.clone()).or_default();
+                    failures.calls += failed.0;
+                    failures.calls -= failures
+                        .by_task
+                        .insert(*position, failed.clone())
+                        .map_or(0, |(calls, _)| calls);
+                }
+            }
             (JobEvent::TaskReopened { .. }, Some(position)) => self.tools.retain(|_, failures| {
                 failures.calls -= failures.by_task.remove(position).map_or(0, |(calls, _)| calls);
                 failures.calls > 0

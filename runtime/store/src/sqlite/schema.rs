@@ -128,6 +128,9 @@ const JOURNAL_MIGRATIONS: [&str; JOURNAL_FORMAT as usize] = [
     "
     -- A recorded request may quote the result of a step, and a task may have several open waits.
 ",
+    "
+    -- Event format 13: shared artifacts and child jobs.
+",
 ];
 
 /// Opens the journal for its one writer and brings its tables up to date.

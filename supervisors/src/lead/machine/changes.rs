@@ -14,26 +14,53 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::id::TaskId;
 use anthill_contracts::job::artifact::{ArtifactVersion, Change};
 use anthill_contracts::job::plan::{NodeKind, PlanNode};
+use anthill_contracts::job::shape::Part;
 use anthill_contracts::job::state::{JobState, TaskState};
 use anthill_contracts::job::task::TaskStatus;
+
+use super::parts::root_of;
 
 /// For each task that proposes a change the one that owns the artifact; nothing where there is none, or more than one.
 pub(super) type Owners = BTreeMap<TaskId, Option<TaskId>>;
 
 /// The owners for some tasks of a node; none where its role proposes no changes.
 pub(super) fn owners(job: &JobState, roles: &Roles, (index, tasks): (usize, &[TaskId])) -> Owners {
-    let plan = job.plan.as_ref();
-    let Some((plan, node)) = plan.and_then(|plan| Some((plan, plan.nodes.get(index)?))) else {
-        return Owners::new();
-    };
-    if !proposes(roles, node) {
-        return Owners::new();
-    }
-    let maker = roles.changed_by(plan, node);
+    let node = job.plan.as_ref().and_then(|plan| plan.nodes.get(index));
+    let role = node
+        .filter(|node| proposes(roles, node))
+        .and_then(|node| node.role.as_ref());
+    role.map(|role| owners_for(job, roles, role, tasks))
+        .unwrap_or_default()
+}
+
+/// Returns the newest version of the artifact that a role would change in a subtask.
+pub(super) fn newest_for_subtask(
+    job: &JobState,
+    roles: &Roles,
+    parent: TaskId,
+    role: &str,
+) -> Option<Digest> {
+    let owner = job
+        .tasks
+        .get(&owners_for(job, roles, role, &[parent]).remove(&parent)??)?;
+    owner
+        .output
+        .map(|output| owner.own_versions().last().map_or(output, |newest| newest.body))
+}
+
+fn owners_for(job: &JobState, roles: &Roles, role: &str, tasks: &[TaskId]) -> Owners {
+    let node = tasks
+        .first()
+        .and_then(|task_id| job.node_of(root_of(job, *task_id)));
+    let maker = job
+        .plan
+        .as_ref()
+        .zip(node)
+        .and_then(|(plan, (_, node))| roles.changed_below(plan, node, role));
     let is_map = maker.is_some_and(|maker| maker.kind == NodeKind::Map);
     // What a map has made belongs to the tasks on items of the same name, anything else to all tasks.
     let name_of = |task_id: &TaskId| {
-        let item = job.tasks.get(task_id)?.item.as_ref()?;
+        let item = job.tasks.get(&root_of(job, *task_id))?.item.as_ref()?;
         is_map.then(|| item.name())
     };
     let made = maker.and_then(|maker| job.nodes.get(job.node_index(&maker.id)?));
@@ -69,6 +96,10 @@ pub(super) fn change(job: &JobState, by: TaskId, owner: TaskId) -> Option<Change
     let own = written.own_versions().iter().rfind(is_own);
     let base = refused.and_then(|review| review.merged_with);
     let base = base.or(own.map(|version| version.body));
+    let base = base.or(match node.part.as_deref() {
+        Some(Part::Subtask { base, .. }) => *base,
+        _ => None,
+    });
     Some(Change {
         owner,
         base: base.or_else(|| body_for(job, &before(job, node), written))?,
@@ -111,7 +142,10 @@ fn before<'a>(job: &'a JobState, node: &'a PlanNode) -> BTreeSet<&'a str> {
 /// An artifact as the last change of these nodes has left it.
 fn body_for(job: &JobState, nodes: &BTreeSet<&str>, owner: &TaskState) -> Option<Digest> {
     let is_theirs = |version: &&Arc<ArtifactVersion>| {
-        let by = version.change.as_ref().and_then(|change| job.node_of(change.by));
+        let by = version
+            .change
+            .as_ref()
+            .and_then(|change| job.node_of(root_of(job, change.by)));
         by.is_some_and(|(_, node)| nodes.contains(node.id.as_str()))
     };
     let changed = owner.own_versions().iter().rfind(is_theirs);

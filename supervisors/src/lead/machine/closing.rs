@@ -3,7 +3,6 @@
 use anthill_actors::agent::{AgentFailure, AgentKey};
 use anthill_contracts::codes;
 use anthill_contracts::digest::Blob;
-use anthill_contracts::id::TaskId;
 use anthill_contracts::job::call::DeferredEnd;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::obstacle::Obstacle;
@@ -21,6 +20,7 @@ impl<B: Bugs> Lead<B> {
     /// Ends the job if nothing is left to do.
     pub(super) fn finish_if_complete(&mut self, cx: Cx) {
         let is_over = self.failed_planning.is_some() || self.standing().is_complete();
+        let is_over = is_over && self.record.job.children.open.is_empty();
         if !is_over || self.retrying || !self.leftovers.is_empty() || self.record.job.compensation.is_some() {
             return;
         }
@@ -45,11 +45,15 @@ impl<B: Bugs> Lead<B> {
         };
         self.standing().is_complete()
             && self.repair != Repair::UnderWay
+            && self.record.job.children.open.is_empty()
             && !compensates()
             && !self.has_patch_work()
     }
 
     fn finish(&mut self, cx: Cx) {
+        if self.record.job.job_id.is_child() {
+            return self.finish_child(cx);
+        }
         match self.standing().first_unsound() {
             None => {
                 // A planner was about to change a plan that has come right without it.
@@ -98,6 +102,7 @@ impl<B: Bugs> Lead<B> {
         let looks = |reading: &ReadingPhase| matches!(reading, ReadingPhase::Asked(_));
         let is_busy = self.bugs.planted().leads_while_waiting
             || !self.phases.is_empty()
+            || !self.children.is_idle()
             || self.listing_asked
             || self.is_patch_asked
             || self.repair == Repair::UnderWay
@@ -108,18 +113,13 @@ impl<B: Bugs> Lead<B> {
         let asks = || Some((ReasonCode::Unanswered, questions::in_words(&self.record.job)?));
         if let Some((reason, detail)) = approvals::pause_for_calls(&self.record.job).or_else(asks) {
             // A task whose node was not launched may still hold a reservation of an earlier lead.
-            let holders: Vec<TaskId> = self
-                .record
-                .job
-                .ledger
-                .outstanding()
-                .map(|(task_id, ..)| task_id)
-                .collect();
-            for task_id in holders {
-                self.record.release_all(task_id);
-            }
+            self.record.release_steps();
             self.pause(reason, detail);
             self.finish_closing(cx);
+        } else if self.record.job.job_id.is_child() {
+            self.pause_for_parent(cx);
+        } else {
+            self.break_deadlock();
         }
     }
 
@@ -217,7 +217,8 @@ impl<B: Bugs> Lead<B> {
         let LeadState::Closing(closing) = &self.state else {
             return;
         };
-        if self.phases.busy() > 0 {
+        if self.phases.busy() > 0 || *closing == Closing::Cancel && !self.record.job.children.open.is_empty()
+        {
             return;
         }
         let closing = closing.clone();

@@ -12,6 +12,7 @@ use anthill_contracts::job::wait::{Wait, WaitOutcome, Wanted};
 use anthill_contracts::ports::clock::Timestamp;
 use serde_json::{Value, json};
 
+use super::artifacts::shared;
 use super::bugs::LeadBugs;
 use super::parts::maker_of;
 
@@ -89,7 +90,15 @@ pub(super) fn outcome(
         }
         (Wanted::Version { of, after }, _) => version(job, roles, *of, *after)
             .or_else(|| timed_out(&|| "there is no newer version yet".to_owned())),
-        (Wanted::Subtask { .. }, _) => None,
+        (Wanted::Artifact { name, after, offset }, _) => match shared(job, name) {
+            artifact if artifact.version > *after => Some(WaitOutcome {
+                is_granted: true,
+                text: artifact.page(*offset),
+                ..WaitOutcome::default()
+            }),
+            artifact => timed_out(&|| format!("`{name}` is still at version {}", artifact.version)),
+        },
+        (Wanted::Subtask { .. } | Wanted::Parent(_), _) => None,
     }
 }
 
@@ -150,8 +159,14 @@ fn version(job: &JobState, roles: &Roles, of: TaskId, after: u32) -> Option<Wait
             ..WaitOutcome::default()
         });
     }
-    let may_change =
-        task.status == TaskStatus::Succeeded && roles.bundle().roles.values().any(|role| role.proposes);
+    let may_change = task.status == TaskStatus::Succeeded
+        && roles.bundle().roles.values().any(|role| {
+            role.proposes
+                || role
+                    .tools
+                    .iter()
+                    .any(|tool| ["append_artifact", "edit_artifact"].contains(&tool.as_str()))
+        });
     (task.status.is_terminal() && !may_change)
         .then(|| refused(format!("`{name}` has ended, and has no newer version")))
 }

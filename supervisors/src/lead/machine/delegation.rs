@@ -17,12 +17,14 @@ use anthill_contracts::job::plan::{NodeKind, PlanNode, PlanPatch};
 use anthill_contracts::job::shape::Part;
 use anthill_contracts::job::state::TaskState;
 use anthill_contracts::job::step::{Phase, StepRecord};
-use anthill_contracts::job::task::TaskStatus;
+use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::job::wait::{Wait, WaitOutcome};
 use anthill_contracts::ports::policy::PolicyRuling;
 
+use super::changes::newest_for_subtask;
 use super::coordination::{open_waits, timed_waits};
 use super::dispatch::Pending;
+use super::history::forbids_retry;
 use super::parts::{PARTS_AUTHOR, calls_below, lineage, nodes_where, tasks_of, with_subtasks};
 use super::{Bugs, Lead};
 
@@ -38,7 +40,7 @@ impl<B: Bugs> Lead<B> {
         task: &str,
     ) -> Result<String, String> {
         let job = &self.record.job;
-        let (index, node) = job
+        let (_, node) = job
             .node_of(parent)
             .ok_or("only a task of the plan can delegate")?;
         let allowed = self
@@ -49,26 +51,8 @@ impl<B: Bugs> Lead<B> {
         let role = named
             .and_then(|name| self.roles.get(name))
             .ok_or_else(|| format!("invalid `role`: expected `{}`", allowed.join("` or `")))?;
-        if job.has_workspace() && self.roles.bundle().needs_workspace(&role.spec) {
-            return Err(
-                "a subtask would edit another copy of the workspace than yours: do this yourself".to_owned(),
-            );
-        }
-        let is_recursive = lineage(job, parent)
-            .filter_map(|above| self.role_of(above))
-            .any(|above| above.name == role.name);
-        let depth_max = |task_id| {
-            self.role_of(task_id)
-                .and_then(|role| role.spec.depth_max)
-                .unwrap_or(if is_recursive { DEPTH_USUAL } else { DEPTH_MAX })
-        };
-        if (1..)
-            .zip(lineage(job, parent))
-            .any(|(depth, above)| depth > depth_max(above))
-        {
-            return Err("the maximum depth of subtasks is reached: do this yourself".to_owned());
-        }
-        if nodes_where(job, |node| node.parent().is_some()).len() >= SUBTASKS_MAX {
+        self.check_depth(parent, &role.name)?;
+        if nodes_where(job, |node| node.parent().is_some() && !node.is_relay()).len() >= SUBTASKS_MAX {
             return Err(format!(
                 "the job has its maximum of {SUBTASKS_MAX} subtasks: do this yourself"
             ));
@@ -77,43 +61,139 @@ impl<B: Bugs> Lead<B> {
         if budget.steps == Some(0) {
             return Err("too little of your budget is left for a subtask: finish by yourself".to_owned());
         }
-        let item = job.nodes[index]
-            .tasks
-            .iter()
-            .position(|task_id| *task_id == parent)
-            .filter(|_| node.kind == NodeKind::Map);
-        let item = item
-            .map(|position| format!("-{}", position + 1))
-            .unwrap_or_default();
+        let base = role
+            .spec
+            .proposes
+            .then(|| {
+                newest_for_subtask(job, &self.roles, parent, &role.name).ok_or_else(|| {
+                    format!(
+                        "`{}` proposes changes to `{}`, which no node before yours has produced",
+                        role.name, role.spec.output
+                    )
+                })
+            })
+            .transpose()?;
         let number = nodes_where(job, |node| node.parent() == Some(parent)).len() + 1;
-        let taken: BTreeSet<String> = job
-            .plan
-            .iter()
-            .flat_map(|plan| &plan.nodes)
-            .map(|node| node.id.clone())
-            .collect();
-        let name = free_name(&format!("{}{item}-sub{number}", node.id), 2, &taken);
         let subtask = PlanNode {
             role: Some(role.name.clone()),
             instructions: Some(format!(
                 "Do only this subtask of the goal, and report your conclusion:\n{task}"
             )),
-            review: role.spec.has_verifier(),
+            review: role.spec.has_verifier() || role.spec.proposes,
             budget,
             within: node.within.clone(),
-            part: Some(Box::new(Part::Subtask { parent, call_id })),
-            ..PlanNode::new(name.clone(), NodeKind::Agent)
+            part: Some(Box::new(Part::Subtask {
+                parent,
+                call_id,
+                base,
+            })),
+            ..PlanNode::new(
+                format!("{}{}-sub{number}", node.id, self.item_suffix(parent)),
+                NodeKind::Agent,
+            )
         };
+        let reason = format!("`{}` delegates a subtask", node.id);
+        if self.edits_workspace(&subtask) {
+            self.share_copy(parent)?;
+        }
+        Ok(self.add_part(subtask, reason))
+    }
+
+    fn check_depth(&self, parent: TaskId, role: &str) -> Result<(), String> {
+        let job = &self.record.job;
+        let in_parent_job = job
+            .parent()
+            .into_iter()
+            .flat_map(|task| &task.above)
+            .filter_map(|name| self.roles.get(name));
+        let above: Vec<_> = lineage(job, parent)
+            .filter_map(|above| self.role_of(above))
+            .chain(in_parent_job)
+            .collect();
+        let default = if above.iter().any(|above| above.name == role) {
+            DEPTH_USUAL
+        } else {
+            DEPTH_MAX
+        };
+        if (1..)
+            .zip(above)
+            .any(|(depth, above)| depth > above.spec.depth_max.unwrap_or(default))
+        {
+            return Err("the maximum depth of subtasks is reached: do this yourself".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Returns the part of a name that tells the tasks of a map apart.
+    pub(super) fn item_suffix(&self, task_id: TaskId) -> String {
+        let job = &self.record.job;
+        let map = job
+            .node_of(task_id)
+            .filter(|(_, node)| node.kind == NodeKind::Map);
+        let position =
+            map.and_then(|(index, _)| job.nodes[index].tasks.iter().position(|other| *other == task_id));
+        position
+            .map(|position| format!("-{}", position + 1))
+            .unwrap_or_default()
+    }
+
+    /// Adds a node to the plan, and returns the name that it gets.
+    pub(super) fn add_part(&mut self, mut node: PlanNode, reason: String) -> String {
+        let nodes = self.record.job.plan.iter().flat_map(|plan| &plan.nodes);
+        let name = free_name(&node.id, 2, &nodes.map(|node| node.id.clone()).collect());
+        node.id.clone_from(&name);
         self.record.emit(JobEvent::PlanPatched {
             version: self.standing().next_version(),
             patch: PlanPatch {
-                add: vec![Arc::new(subtask)],
+                add: vec![Arc::new(node)],
                 ..PlanPatch::default()
             },
             author: PARTS_AUTHOR.to_owned(),
-            reason: format!("`{}` delegates a subtask", node.id),
+            reason,
         });
-        Ok(name)
+        name
+    }
+
+    /// Restarts a subtask that has failed, or fails its parent, as its role says. A child job cannot do without a relay task.
+    pub(super) fn supervise_failure(&mut self, task_id: TaskId) {
+        let job = &self.record.job;
+        let Some(((_, node), role)) = job.node_of(task_id).zip(self.role_of(task_id)) else {
+            return;
+        };
+        let is_awaited = |parent: &TaskId| {
+            if node.is_relay() {
+                !job.tasks[parent].status.is_terminal()
+                    && job
+                        .children
+                        .relays
+                        .get(parent)
+                        .is_some_and(|relays| relays.values().any(|relay| *relay == task_id))
+            } else {
+                open_waits(job).any(|wait| wait.subtask() == Some(&node.id))
+            }
+        };
+        let Some(parent) = node.parent().filter(is_awaited) else {
+            return;
+        };
+        let task = &job.tasks[&task_id];
+        let reason = task.reason.unwrap_or(ReasonCode::Defect);
+        // A restart would renew the node's own budget.
+        let may_restart = !node.is_relay()
+            && reason != ReasonCode::Cancelled
+            && node.budget == Limits::default()
+            && !forbids_retry(job, task_id);
+        if may_restart && task.base().times < role.spec.restarts.unwrap_or(0) {
+            self.reopening().reopen(task_id, None);
+            self.wake(task_id);
+        } else if node.is_relay() || role.spec.required {
+            let detail = format!(
+                "it requires `{}`, which failed: {}",
+                node.id,
+                task.detail.as_deref().unwrap_or_default()
+            );
+            self.dismiss(parent);
+            self.fail(parent, reason, detail);
+        }
     }
 
     /// Returns the delegations that start with a call: those that follow it, up to the first that is invalid, that the policy
@@ -152,6 +232,7 @@ impl<B: Bugs> Lead<B> {
                     question: None,
                     own_step: None,
                     following: Vec::new(),
+                    loaded: None,
                 };
                 let call = LeadCall::read(call).ok()?;
                 let ruling = self.ruling_after(
@@ -206,7 +287,13 @@ impl<B: Bugs> Lead<B> {
         let spent = below
             .iter()
             .fold(Amount::ZERO, |sum, task_id| sum.plus(job.tasks[task_id].spent));
-        let (steps, is_granted) = (task.steps.len(), task.status == TaskStatus::Succeeded);
+        // The number of a child's steps depends on its crashes, and a fork has to read the same text.
+        let steps = if job.children.of.contains_key(&task_id) {
+            "in a child job".to_owned()
+        } else {
+            task.steps.len().to_string()
+        };
+        let is_granted = task.status == TaskStatus::Succeeded;
         let text = if is_granted {
             let standing = standing_of(
                 self.role_of(task_id).map(|role| &*role.spec),
@@ -235,7 +322,7 @@ impl<B: Bugs> Lead<B> {
         })
     }
 
-    fn is_writing(&self, index: usize) -> bool {
+    pub(super) fn is_writing(&self, index: usize) -> bool {
         let job = &self.record.job;
         let mut calls = job.nodes[index]
             .tasks
@@ -249,7 +336,7 @@ impl<B: Bugs> Lead<B> {
         let job = &self.record.job;
         let awaited: BTreeSet<&str> = open_waits(job).filter_map(Wait::subtask).collect();
         let mut orphans = nodes_where(job, |node| {
-            node.parent().is_some() && !awaited.contains(node.id.as_str())
+            node.parent().is_some() && !node.is_relay() && !awaited.contains(node.id.as_str())
         });
         orphans.retain(|index| !job.nodes[*index].is_complete() && !self.is_writing(*index));
         self.cancel_parts(orphans, 0, "the task that delegated it no longer waits for it");
@@ -271,6 +358,9 @@ impl<B: Bugs> Lead<B> {
                 .filter(|named| lineage(job, *named).any(|above| above == task_id))
                 .ok_or_else(|| format!("you have no subtask named `{name}`"))
         })?;
+        if job.children.of.contains_key(&of) && of != task_id {
+            return Err("it ran as a child job, whose steps cannot be shown here".to_owned());
+        }
         let steps = job.tasks.get(&of).into_iter().flat_map(TaskState::own_steps);
         Ok(steps.filter(|step| step.phase == Phase::Work).cloned().collect())
     }

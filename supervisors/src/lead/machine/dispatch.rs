@@ -77,7 +77,10 @@ impl<B: Bugs> Lead<B> {
         }
         let tool = self.roles.own_tools().tools.get(&intent.call.tool).cloned();
         let call = Pending { from, intent, tool };
-        if self.awaits_outcome(cx, &call) || call.effect().writes() && !self.may_write(&call) {
+        if self.asks_parent(&call)
+            || self.awaits_outcome(cx, &call)
+            || call.effect().writes() && !self.may_write(&call)
+        {
             return;
         }
         if self.is_backing_off(cx, &call) {
@@ -215,6 +218,10 @@ impl<B: Bugs> Lead<B> {
             ruling.decision = Decision::Deny;
             "it needs approval, and a draft asks nobody".clone_into(&mut ruling.message);
         }
+        if self.record.job.job_id.is_child() && (writes || ruling.decision == Decision::Ask) {
+            ruling.decision = Decision::Deny;
+            "a child job cannot pass this call to its parent".clone_into(&mut ruling.message);
+        }
         let terms = (ruling.decision == Decision::Ask && !is_draft).then(|| self.terms(call, &ruling));
         let is_met = |terms: &ApprovalTerms| entry.is_some_and(|entry| self.is_approved(entry, terms));
         let terms = terms.filter(|terms| question.is_some() || !is_met(terms));
@@ -277,7 +284,7 @@ impl<B: Bugs> Lead<B> {
             tool: &call.intent.call.tool,
             effect: call.effect(),
             args: edit.unwrap_or(&call.intent.call.args),
-            spent: job.spent.plus(Amount {
+            spent: job.spent.plus(self.spent_by_children()).plus(Amount {
                 steps: calls,
                 tool_calls: calls,
                 ..Amount::ZERO

@@ -22,7 +22,7 @@ use anthill_contracts::ports::tool::EffectClass;
 
 use super::assignment::{author_of, receipt_state};
 use super::inheritance::digests_of;
-use super::parts::{calls_below, root_of};
+use super::parts::{calls_below, lineage, root_of};
 use super::{Bugs, Lead};
 
 impl<B: Bugs> Lead<B> {
@@ -259,6 +259,11 @@ impl<B: Bugs> Lead<B> {
 /// over by itself.
 pub(super) fn forbids_retry(job: &JobState, task_id: TaskId) -> bool {
     calls_below(job, task_id).any(LedgerEntry::forbids_retry)
+        || job
+            .waits
+            .irreversible
+            .iter()
+            .any(|caller| lineage(job, *caller).any(|above| above == task_id))
 }
 
 /// Returns the calls of the other tasks of a task's tree of subtasks. They all do one agent's work.

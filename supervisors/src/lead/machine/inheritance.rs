@@ -29,6 +29,8 @@ pub struct Inheritance {
     reused: BTreeSet<TaskId>,
     /// One of the jobs that may still write.
     pub(super) rival: Option<JobId>,
+    /// The parent's task that had a child job, for each task that is served its record.
+    pub(super) tasks: BTreeMap<TaskId, TaskId>,
 }
 
 /// A call of another job that has an outcome.
@@ -64,6 +66,13 @@ impl Inheritance {
             let Some(own) = tasks.get(task_id).filter(|_| !live.contains(task_id)) else {
                 continue;
             };
+            inheritance.tasks.extend(
+                parent
+                    .children
+                    .of
+                    .contains_key(task_id)
+                    .then_some((*own, *task_id)),
+            );
             inheritance.reused.extend(task.reused.as_ref().map(|_| *own));
             if let Some(((_, node), question)) = parent.node_of(*task_id).zip(parent.questions.get(*task_id))
             {

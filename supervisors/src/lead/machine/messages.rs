@@ -23,6 +23,7 @@ use serde::{Deserialize, Serialize};
 
 use super::assignment::AgentPlan;
 use super::call_answer::CallAnswer;
+use super::child_protocol::{ChildOrder, ChildReport, RelayedAnswer};
 use super::listed_text::{ListedText, LoadedText};
 use super::listing::Listed;
 use super::lookup::{Lookup, PartialResult};
@@ -63,6 +64,8 @@ pub enum JobRequest {
     TopUp(Limits),
     /// Answer a request for approval, or resolve an effect in doubt.
     Call(CallAnswer),
+    /// The outcomes of calls that a child job has passed to its parent.
+    Relayed(Vec<RelayedAnswer>),
     /// Undo the writes of a job that has ended.
     Compensate {
         /// The caller.
@@ -154,6 +157,8 @@ pub enum LeadInput {
     },
     /// An agent reports.
     Report(AgentReport),
+    /// A child job's journal has grown.
+    Child(Box<ChildReport>),
     /// A proposal of a model was validated.
     Validated {
         /// The plan and its author.
@@ -257,6 +262,8 @@ pub enum LeadStep {
     ShowVersion(Arc<ArtifactVersion>),
     /// Start an agent.
     StartAgent(Box<AgentPlan>),
+    /// Keep a child job in this state, and report on it until its run ends.
+    Child(Arc<ChildOrder>),
     /// Tell an agent something.
     Tell(AgentKey, AgentCommand),
     /// Tell me when the wall time that is left is over.

@@ -306,6 +306,13 @@ impl Record {
         }
     }
 
+    /// Releases the reservations of all steps.
+    pub(super) fn release_steps(&mut self) {
+        for (task_id, step_id, _) in self.job.ledger.outstanding().collect::<Vec<_>>() {
+            self.emit(JobEvent::BudgetReleased { task_id, step_id });
+        }
+    }
+
     /// Gives back what is set aside for steps of a task.
     pub(super) fn release_all(&mut self, task_id: TaskId) {
         let outstanding: Vec<StepId> = self

@@ -237,7 +237,14 @@ impl<B: Bugs> Lead<B> {
 
     /// Whether a task gets the very outcomes that the parent's task got.
     pub(super) fn is_served(&self, task_id: TaskId) -> bool {
-        !self.is_model(task_id) || self.follows_parent(task_id)
+        !self.is_model(task_id)
+            || self.follows_parent(task_id)
+            || self
+                .record
+                .job
+                .children
+                .call_of(task_id)
+                .is_some_and(|call| call.is_served)
     }
 
     /// Whether the latest response of a task's model came from the record.

@@ -7,13 +7,14 @@ use anthill_actors::step_agent::MORE_TIME;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::id::{StepId, TaskId};
 use anthill_contracts::job::artifact::{ArtifactVersion, Review};
-use anthill_contracts::job::budget::Dimension;
+use anthill_contracts::job::budget::{Amount, Dimension};
 use anthill_contracts::job::bundle::Run;
 use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::NodeKind;
 use anthill_contracts::job::step::{StepRecord, TASK_AT_STEP_LIMIT};
 use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::job::wait::Wanted;
 use anthill_contracts::job::workspace::EDITS;
 
 use super::ending::{Closing, LeadState};
@@ -99,7 +100,7 @@ impl<B: Bugs> Lead<B> {
     pub(super) fn on_step_taken(
         &mut self,
         from: AgentKey,
-        step: StepRecord,
+        mut step: StepRecord,
         bodies: Vec<Blob>,
         edit: Option<Box<Blob>>,
     ) -> bool {
@@ -116,11 +117,28 @@ impl<B: Bugs> Lead<B> {
             return false;
         }
         let step_id = step.step_id;
+        let job = &self.record.job;
+        if job
+            .waits
+            .of(from.task_id, &job.tasks)
+            .is_some_and(|state| matches!(state.wait.wanted, Wanted::Parent(_)))
+        {
+            // The parent's relay task has paid for it.
+            step.cost = Amount::ZERO;
+        }
         self.record.outbox.blobs.extend(bodies);
         self.record.emit(JobEvent::StepRecorded {
             task_id: from.task_id,
             step,
         });
+        if let Some(parent) = self
+            .record
+            .job
+            .node_of(from.task_id)
+            .and_then(|(_, node)| node.parent().filter(|_| node.is_relay()))
+        {
+            self.wake(parent);
+        }
         if let Some(edit) = edit {
             self.record_files(from.task_id, EDITS, *edit);
         }

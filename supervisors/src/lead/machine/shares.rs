@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use anthill_actors::agent::{AgentKey, Reservation};
-use anthill_contracts::id::{StepId, TaskId};
+use anthill_contracts::id::{JobId, StepId, TaskId};
 use anthill_contracts::job::budget::{Amount, Dimension};
 use anthill_contracts::job::state::{JobState, TaskState};
 
@@ -49,10 +49,10 @@ impl Shares<'_> {
             .filter(|agent| !waits(agent))
             .map(|agent| agent.task_id)
             .collect();
-        self.job
-            .ledger
-            .outstanding()
-            .any(|(task_id, _, amount)| amount.get(dimension) > 0 && working.contains(&task_id))
+        self.job.ledger.outstanding().any(|(task_id, _, amount)| {
+            amount.get(dimension) > 0
+                && (working.contains(&task_id) || JobId::from_bytes(*task_id.as_bytes()).is_child())
+        })
     }
 
     /// Lowers a step to what its task and its subplans have left. Waiting for other steps cannot raise that.

@@ -330,7 +330,9 @@ impl<B: Bugs> Lead<B> {
             Part::Attempt { number, .. } => format!("try{number}"),
             Part::Statement { round, speaker } => format!("round{round}-{speaker}"),
             Part::Judge => "judge".to_owned(),
-            Part::Collapsed | Part::Subtask { .. } => "debate".to_owned(),
+            Part::Collapsed | Part::Subtask { .. } | Part::Assignment | Part::Relay { .. } => {
+                "debate".to_owned()
+            }
         };
         let plan = self.record.job.plan.as_ref();
         let is_own = |name: &&String| {

@@ -63,6 +63,14 @@ impl<B: Bugs> Lead<B> {
                 self.park(task_id);
                 continue;
             }
+            if self.record.job.relayed_step(task_id).is_some() {
+                self.succeed(task_id, None);
+                continue;
+            }
+            if self.spreads(task_id) {
+                self.children.queue.push_back(task_id);
+                continue;
+            }
             // Earlier work of the same kind has changed another artifact.
             let wants_memo = self.standing().wants_memo(task_id) && !self.owners.contains_key(&task_id);
             if wants_memo && !self.looked_up.contains_key(&task_id) {
@@ -123,6 +131,7 @@ impl<B: Bugs> Lead<B> {
             reason,
             detail,
         });
+        self.supervise_failure(task_id);
         self.advance_nodes();
     }
 
@@ -195,7 +204,9 @@ impl<B: Bugs> Lead<B> {
             return;
         }
         self.record.note_level(key);
-        if self.material().wants_recall(key, self.record.has_asked(key)) {
+        if self.record.job.children.call_of(task_id).is_none()
+            && self.material().wants_recall(key, self.record.has_asked(key))
+        {
             self.recall(key);
             return;
         }

@@ -14,6 +14,7 @@ use anthill_contracts::job::wait::{Wait, WaitOutcome, Wanted};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
 
+use super::artifacts::awaited;
 use super::coordination::{self, next_deadline};
 use super::dispatch::Pending;
 use super::ending::LeadState;
@@ -32,12 +33,20 @@ impl<B: Bugs> Lead<B> {
         if self.state != LeadState::Working {
             return self.stop(from, None);
         }
-        let order = match LeadCall::read(call) {
+        let order = match &LeadCall::read(call) {
             _ if from.kind != AgentKind::Worker => Err("only workers may call this tool".to_owned()),
             Ok(LeadCall::Expand { subtask, .. }) => self
                 .steps_to_expand(from.task_id, subtask.as_deref())
                 .map(CallOrder::Page),
+            Ok(
+                call @ (LeadCall::ReadArtifact {
+                    name, after: None, ..
+                }
+                | LeadCall::AppendArtifact { name, .. }
+                | LeadCall::EditArtifact { name, .. }),
+            ) => self.use_artifact(from.task_id, intent, &name.0, call),
             read => read
+                .clone()
                 .and_then(|read| self.start_waits(from, intent, read))
                 .map(|()| self.order_of_wait(from.task_id)),
         };
@@ -62,24 +71,31 @@ impl<B: Bugs> Lead<B> {
             // A queued delegation may have ended before its task reached it.
             self.record.may_end_waits = true;
             self.settle_waits();
-            let order = self.order_of_wait(from.task_id);
+            let order = if self.refresh_copy(from.task_id) {
+                CallOrder::Stop
+            } else {
+                self.order_of_wait(from.task_id)
+            };
             self.record.hold(LeadStep::Tell(from, AgentCommand::Call(order)));
         }
         is_known
     }
 
-    fn order_of_wait(&self, task_id: TaskId) -> CallOrder {
+    pub(super) fn order_of_wait(&self, task_id: TaskId) -> CallOrder {
         let job = &self.record.job;
-        let Some(outcome) = job
+        let Some((wanted, outcome)) = job
             .waits
             .of(task_id, &job.tasks)
-            .and_then(|state| state.outcome.as_ref())
+            .and_then(|state| Some((&state.wait.wanted, state.outcome.as_ref()?)))
         else {
             return CallOrder::Stop;
         };
         let output = match (outcome.is_granted, outcome.body) {
             (false, _) => ToolOutput::failure(&outcome.text),
             (true, None) => ToolOutput::success(&outcome.text),
+            (true, Some(output)) if matches!(wanted, Wanted::Parent(_)) => {
+                return CallOrder::Recorded(output);
+            }
             (true, Some(_)) => ToolOutput {
                 note: Some(outcome.text.clone()),
                 ..ToolOutput::success("")
@@ -156,22 +172,10 @@ impl<B: Bugs> Lead<B> {
                 },
                 wait(wait_seconds),
             ),
-            LeadCall::Subscribe {
-                node,
-                item,
-                after,
-                wait_seconds,
-            } => {
-                let of = coordination::followed(&self.record.job, task_id, &node, item.as_deref())?;
-                (
-                    Wanted::Version {
-                        of,
-                        after: after.unwrap_or(0),
-                    },
-                    wait(wait_seconds),
-                )
+            LeadCall::Subscribe { wait_seconds, .. } | LeadCall::ReadArtifact { wait_seconds, .. } => {
+                (awaited(&self.record.job, task_id, call)?, wait(wait_seconds))
             }
-            LeadCall::Expand { .. } => return Err("it does not wait".to_owned()),
+            _ => return Err("it does not wait".to_owned()),
         })
     }
 
@@ -206,6 +210,16 @@ impl<B: Bugs> Lead<B> {
 
     fn start_wait(&mut self, (task_id, call_id): (TaskId, ToolCallId), call: LeadCall) -> Result<(), String> {
         let (wanted, wait_ms) = self.wanted((task_id, call_id), call)?;
+        self.record_wait((task_id, call_id), wanted, wait_ms);
+        Ok(())
+    }
+
+    pub(super) fn record_wait(
+        &mut self,
+        (task_id, call_id): (TaskId, ToolCallId),
+        wanted: Wanted,
+        wait_ms: Option<u64>,
+    ) {
         let until = wait_ms.map(|wait_ms| Timestamp(self.record.now.0.saturating_add(wait_ms)));
         self.record.emit(JobEvent::WaitStarted {
             wait: Box::new(Wait {
@@ -215,7 +229,28 @@ impl<B: Bugs> Lead<B> {
                 until,
             }),
         });
-        Ok(())
+    }
+
+    /// Ends the wait that would time out first, in a job where nothing else can happen before that.
+    pub(super) fn break_deadlock(&mut self) {
+        let job = &self.record.job;
+        let Some(due) = next_deadline(job) else { return };
+        let first = job
+            .waits
+            .open(&job.tasks)
+            .into_iter()
+            .find(|wait| wait.until == Some(due));
+        let timeout = first.and_then(|wait| {
+            Some((
+                wait.task_id,
+                coordination::outcome(job, &self.roles, wait, (due, self.bugs.planted()))?,
+            ))
+        });
+        if let Some((task_id, mut outcome)) = timeout.filter(|(_, outcome)| !outcome.is_granted) {
+            outcome.text +=
+                "; all other agents have ended or are waiting too, so waiting again will not help";
+            self.end_wait(task_id, outcome);
+        }
     }
 
     /// Ends the waits that can end, and keeps a timer for the next deadline.
@@ -282,7 +317,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    fn end_wait(&mut self, task_id: TaskId, outcome: WaitOutcome) {
+    pub(super) fn end_wait(&mut self, task_id: TaskId, outcome: WaitOutcome) {
         self.record.emit(JobEvent::WaitEnded {
             task_id,
             outcome: Box::new(outcome),

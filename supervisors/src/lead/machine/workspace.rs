@@ -10,6 +10,7 @@ use anthill_actors::agent::{AgentEvent, AgentFailure, AgentKey, AgentReport, Mer
 use anthill_actors::worker::Made;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::id::TaskId;
+use anthill_contracts::job::artifact::ArtifactVersion;
 use anthill_contracts::job::bundle::role_of_tool;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::{NodeKind, PlanNode};
@@ -18,6 +19,7 @@ use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::job::workspace::{APPLY_TOOL, CHANGES, EDITS, PATCH};
 
 use super::messages::{Cx, LeadStep};
+use super::parts::root_of;
 use super::phases::TaskPhase;
 use super::{Bugs, Lead};
 
@@ -26,10 +28,79 @@ impl<B: Bugs> Lead<B> {
     pub(super) fn record_files(&mut self, owner: TaskId, name: &str, body: Blob) {
         let version = Arc::new(self.record.job.workspace.next_version(owner, name, &body));
         self.record.outbox.blobs.push(body);
+        self.record_version(version);
+    }
+
+    fn record_version(&mut self, version: Arc<ArtifactVersion>) {
         self.record.emit(JobEvent::WorkspaceChanged {
             version: Arc::clone(&version),
         });
         self.record.hold(LeadStep::ShowVersion(version));
+    }
+
+    /// Whether a subtask, or one below it, may change the workspace.
+    pub(super) fn edits_workspace(&self, subtask: &PlanNode) -> bool {
+        let bundle = self.roles.bundle();
+        self.record.job.has_workspace()
+            && bundle
+                .with_delegates(subtask.role.as_deref())
+                .into_iter()
+                .filter_map(|name| bundle.role(name))
+                .any(|role| bundle.needs_workspace(role))
+    }
+
+    /// Merges a task's changes so that its subtask starts from them, or returns why it cannot delegate.
+    pub(super) fn share_copy(&mut self, task_id: TaskId) -> Result<(), String> {
+        let job = &self.record.job;
+        let copy = job.workspace.copy(task_id).cloned().unwrap_or_default();
+        let is_attempt = job
+            .node_of(root_of(job, task_id))
+            .is_some_and(|(_, node)| node.part.is_some());
+        if is_attempt || !copy.edits.is_empty() && copy.merges != job.workspace.merges {
+            return Err(
+                "a subtask would edit another copy of the workspace than yours: do this yourself".to_owned(),
+            );
+        }
+        let owner = WorkspaceState::owner(job.job_id);
+        for body in &copy.edits {
+            let workspace = &self.record.job.workspace;
+            let bytes = workspace
+                .versions()
+                .find(|edit| edit.body == *body)
+                .map_or(0, |edit| edit.bytes);
+            let next = workspace.next_version(owner, CHANGES, &Blob::new(Vec::new()));
+            self.record_version(Arc::new(ArtifactVersion {
+                body: *body,
+                bytes,
+                ..next
+            }));
+        }
+        if !copy.edits.is_empty() {
+            let onto = self.record.job.workspace.merges;
+            self.record.emit(JobEvent::WorkspaceRebased { task_id, onto });
+        }
+        Ok(())
+    }
+
+    /// Gives a task the changes of its subtask that has ended. Returns whether its agent has to open the copy again.
+    pub(super) fn refresh_copy(&mut self, task_id: TaskId) -> bool {
+        let job = &self.record.job;
+        let onto = job.workspace.merges;
+        let ended = job
+            .waits
+            .of(task_id, &job.tasks)
+            .filter(|state| state.outcome.is_some());
+        let is_behind = job
+            .workspace
+            .copy(task_id)
+            .is_some_and(|copy| copy.edits.is_empty() && copy.merges != onto)
+            && ended
+                .and_then(|state| job.plan.as_ref()?.node(state.wait.subtask()?))
+                .is_some_and(|subtask| self.edits_workspace(subtask));
+        if is_behind {
+            self.record.emit(JobEvent::WorkspaceRebased { task_id, onto });
+        }
+        is_behind
     }
 
     /// Whether a task has changes that must be merged before it ends.

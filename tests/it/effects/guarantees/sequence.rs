@@ -14,6 +14,9 @@ use super::books::{self, Books, TOKENS, TOOLS};
 
 const ACTIONS: usize = 16;
 
+/// The plan of every other seed, in which the clerk works in a child job.
+const TREE: &str = r#"nodes = [{ id = "work", kind = "map", role = "clerk", items = ["order"] }]"#;
+
 /// Most commands that a failure lists.
 const STORY_LINES_MAX: usize = 60;
 
@@ -68,6 +71,7 @@ impl Sequence {
         let world = ModelServer::start(move |call| books::respond(&shared, call));
         let budget = tokens_left
             .map(|tokens| format!("[serve.tenants.default]\nbudget.month.tokens_out = {tokens}\n"));
+        let input = if seed % 2 == 1 { "item" } else { "none" };
         let place = || {
             let place = crate::cli::workplace();
             let url = world.url();
@@ -79,11 +83,14 @@ impl Sequence {
             };
             for shop in ["shop", "next"] {
                 let role = format!(
-                    "---\ntools: [pay, ship]\nanthill: {{input: none, output: text}}\n---\nYou work at {shop}.\n"
+                    "---\ntools: [pay, ship]\nanthill: {{input: {input}, output: text, spread: true}}\n---\nYou work at {shop}.\n"
                 );
                 place.write(format!("{shop}/bundle.toml"), "name = \"shop\"\n");
                 place.write(format!("{shop}/contracts/any.json"), r#"{"type": "object"}"#);
                 place.write(format!("{shop}/roles/clerk.md"), role);
+                if seed % 2 == 1 {
+                    place.write(format!("{shop}/plans/tree.toml"), TREE);
+                }
                 place.write(
                     format!("{shop}/tools/pay.toml"),
                     tool("pay", super::super::scripted::KEYED),

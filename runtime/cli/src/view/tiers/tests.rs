@@ -40,6 +40,7 @@ fn task(number: u32, tiers: Vec<TierRow>) -> TaskRow {
         tiers,
         question: None,
         level: Level::Usual,
+        child: None,
         attempt_at: None,
     }
 }

@@ -106,7 +106,7 @@ impl JobState {
         self.change_task(task_id, |task| task.fallbacks.push(fallback))
     }
 
-    fn warn(&mut self, warning: ModelWarning) {
+    pub(super) fn warn(&mut self, warning: ModelWarning) {
         if self.warnings.len() < WARNINGS_MAX {
             self.warnings.insert(warning);
         }

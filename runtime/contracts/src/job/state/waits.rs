@@ -3,7 +3,7 @@
 //! All of them belong to one conversation of a task. A crash keeps that conversation, so it changes nothing here. A task that ends
 //! or starts over loses its waits and its locks without an event.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
@@ -26,8 +26,11 @@ pub struct Waits {
     /// The cost of each task's subtasks, and how often the task had been reopened then.
     delegated: BTreeMap<TaskId, (u32, Amount)>,
     /// The delegations that follow each task's current one. Their subtasks run already.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default)]
     queued: BTreeMap<TaskId, VecDeque<WaitState>>,
+    /// The tasks that have asked the parent job for an irreversible call.
+    #[serde(default)]
+    pub irreversible: BTreeSet<TaskId>,
 }
 
 /// A call and its outcome.
@@ -152,6 +155,9 @@ impl Waits {
             if ballots.cast.len() < ballots.voters as usize {
                 ballots.cast.entry(wait.task_id).or_insert_with(|| choice.clone());
             }
+        }
+        if matches!(&wait.wanted, Wanted::Parent(call) if call.is_irreversible) {
+            self.irreversible.insert(wait.task_id);
         }
         self.arrivals += 1;
         let state = WaitState {

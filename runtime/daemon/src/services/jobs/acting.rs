@@ -1,5 +1,6 @@
 //! The changes that this node makes to jobs for one caller. It acquires each job before it writes to it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anthill_contracts::codes;
@@ -14,7 +15,7 @@ use anthill_contracts::knowledge::verdict::{JobVerdict, VerdictResponse};
 use anthill_contracts::ports::cluster::Resources;
 use anthill_contracts::ports::colony::Resumption;
 use anthill_contracts::ports::identity::Caller;
-use anthill_contracts::ports::store::{ALL_ROWS, JobRow, StoreError};
+use anthill_contracts::ports::store::{ALL_ROWS, JobRow, StoreError, TaskRow};
 use anthill_supervisors::lead::machine::JobRequest;
 use anthill_supervisors::node::JobRun;
 use futures::FutureExt as _;
@@ -303,6 +304,9 @@ impl Acting {
         logging: impl Future<Output = Result<Asked, UserError>>,
     ) -> Result<Option<JobEnd>, UserError> {
         self.wall.pass(job_id).await?;
+        if job_id.is_child() && change != Change::Cancel {
+            return Err(of_child(&self.wall.row(job_id).await?));
+        }
         // A lead that lets calls end before it pauses takes its time, and meanwhile others may want to cancel the job.
         if let Change::Request(request) = &change
             && self.shared.node.tell(job_id, request.clone()).await?
@@ -312,7 +316,9 @@ impl Acting {
         let (acting, turn) = (Arc::clone(self), self.shared.turn_with(job_id).await);
         let asked = logging.await?;
         let changing = tasks.carry_out(async move {
-            let (end, begun) = asked.settled(acting.apply(job_id, change).await).await?;
+            let (end, begun) = asked
+                .settled(Box::pin(acting.apply(job_id, change)).await)
+                .await?;
             drop(turn);
             Ok((end, to_the_end(begun)))
         });
@@ -432,13 +438,30 @@ impl Acting {
         // The knowledge finds any task by its id, also one of another tenant.
         rows.retain(|task| match verdict.task_id {
             Some(task_id) => task.task_id == task_id,
-            None => task.status == TaskStatus::Succeeded || task.reason.is_some_and(ReasonCode::judges_work),
+            None => is_judged(task),
         });
         if let Some(task_id) = verdict.task_id.filter(|_| rows.is_empty()) {
             let message = format!("no such task {task_id} in {job_id}");
             return Err(UserError::new(&codes::TASK_NOT_FOUND, message));
         }
-        let tasks = rows.iter().map(|task| task.task_id).collect();
+        let mut tasks = BTreeMap::from([(job_id, rows.iter().map(|task| task.task_id).collect())]);
+        for child in rows.iter().filter_map(|task| task.child.as_ref()) {
+            let theirs = shared
+                .store
+                .tasks_at(
+                    child.job_id,
+                    if verdict.task_id.is_some() { 0..1 } else { ALL_ROWS },
+                )
+                .await?;
+            tasks.insert(
+                child.job_id,
+                theirs
+                    .iter()
+                    .filter(|task| is_judged(task))
+                    .map(|task| task.task_id)
+                    .collect(),
+            );
+        }
         shared.node.judge(&*shared.store, job_id, &tasks, verdict).await
     }
 }
@@ -454,4 +477,24 @@ pub(super) async fn to_the_end(begun: Begun) {
     if let Some((run, room)) = begun {
         room.follow(run).await;
     }
+}
+
+/// Whether a verdict on a job applies to this task.
+fn is_judged(task: &TaskRow) -> bool {
+    task.status == TaskStatus::Succeeded || task.reason.is_some_and(ReasonCode::judges_work)
+}
+
+/// Returns the error for a request that only a child's parent takes.
+pub(super) fn of_child(child: &JobRow) -> UserError {
+    let parent = child
+        .parent()
+        .map(|parent| parent.to_string())
+        .unwrap_or_default();
+    UserError::new(
+        &codes::REQUEST_INVALID,
+        format!(
+            "{} is a child job: make this request for its parent, {parent}",
+            child.job_id
+        ),
+    )
 }

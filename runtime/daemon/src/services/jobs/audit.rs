@@ -121,7 +121,7 @@ async fn jobs_from(wall: &Wall, start: Option<Cursor>) -> Result<(Vec<JobRow>, O
         rows_max: BATCH_ROWS,
         ..JobFilter::default()
     };
-    let older = wall.list(filter).await?.into_iter();
+    let older = wall.list_with_children(filter).await?.into_iter();
     let mut jobs: Vec<JobRow> = older.map(|job| job.row).collect();
     let beyond = jobs.split_off(jobs.len().min(BATCH_ROWS - 1)).pop();
     if let Some(job_id) = before {

@@ -3,12 +3,13 @@
 //! Bodies are kept by their content, and jobs of all tenants share them. So a hash shows nothing by itself: it must be one
 //! that the caller's own job names. The way rejected was a list of owners beside each body, which every append would write.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use anthill_contracts::digest::Digest;
-use anthill_contracts::id::JobId;
+use anthill_contracts::digest::{Blob, Digest};
+use anthill_contracts::id::{ArtifactId, JobId};
+use anthill_contracts::job::artifact::Splice;
 use anthill_contracts::job::bundle::{Bundle, BundleRef};
 use anthill_contracts::job::chain::predecessor;
 use anthill_contracts::job::event::JobEvent;
@@ -39,6 +40,8 @@ struct Known {
 #[derive(Default)]
 struct Named {
     addresses: HashSet<Digest>,
+    /// The versions of its shared artifacts, each as its digest and its difference from the one before.
+    shared: BTreeMap<ArtifactId, Vec<(Digest, Splice)>>,
     /// The last frame that was read.
     seq: u64,
 }
@@ -61,6 +64,28 @@ impl Bodies {
         known.size.store(named.addresses.len(), Ordering::Relaxed);
         read?;
         Ok(named.addresses.contains(&address))
+    }
+
+    /// Returns the body of a version of a shared artifact, which is not stored whole.
+    pub(super) async fn shared(
+        &self,
+        store: &dyn Store,
+        job_id: JobId,
+        digest: Digest,
+    ) -> Result<Blob, StoreError> {
+        let known = self.of(job_id);
+        let mut named = known.named.lock().await;
+        named.read_on(store, job_id).await?;
+        let versions = named
+            .shared
+            .values()
+            .find_map(|versions| versions.get(..=versions.iter().position(|(body, _)| *body == digest)?));
+        let mut text = String::new();
+        for (_, splice) in versions.ok_or(StoreError::NoBlob { digest })? {
+            splice.apply(&mut text);
+        }
+        drop(named);
+        Ok(Blob::new(text.into_bytes()))
     }
 
     /// What is remembered of a job, which is the last that was asked for now.
@@ -106,6 +131,15 @@ impl Named {
             }
             if let Some(BundleRef::Kept { address, .. }) = bundle {
                 self.read_bundle(store, address).await?;
+            }
+            // After the last wait, so that a request that is dropped adds none twice.
+            for event in frames.iter().flat_map(|frame| &frame.events) {
+                if let JobEvent::SharedArtifactChanged { version, splice } = event {
+                    self.shared
+                        .entry(version.artifact_id)
+                        .or_default()
+                        .push((version.body, Splice::clone(splice)));
+                }
             }
             self.seq = last.seq;
         }

@@ -125,7 +125,11 @@ impl Claims {
         let mut most = jobs(&|needs| needs.is_subset(&offers));
         if most > 0 && portion == Portion::Share {
             let owned = coordinator.owned().await?;
-            let all = owned.iter().filter(|row| !row.job_id.is_call()).count() + most;
+            let all = owned
+                .iter()
+                .filter(|row| !row.job_id.is_call() && !row.job_id.is_child())
+                .count()
+                + most;
             most = pace::share(shared.places.taken(), all, nodes);
         }
         self.claim(Pool::All, most, offers).await.map(drop)

@@ -91,6 +91,9 @@ impl Acting {
                 "{job_id} is a call of the model endpoint, which only its client can repeat"
             ));
         }
+        if job_id.is_child() {
+            return refused(format!("{job_id} is a child job: fork its parent"));
+        }
         if job_id.is_shadow() {
             return refused(format!(
                 "{job_id} is a shadow: fork its live job, with the candidate as the bundle"

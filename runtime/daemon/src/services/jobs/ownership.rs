@@ -199,7 +199,7 @@ impl Shared {
     /// Pauses an owned job until a person resumes it, unless it has ended.
     pub(super) async fn set_aside(&self, job_id: JobId, why: String) {
         let row = self.node.row(job_id).await;
-        if row.is_ok_and(|row| row.status.is_terminal()) {
+        if row.is_ok_and(|row| row.status.is_terminal()) || job_id.is_child() {
             return;
         }
         warn!(%job_id, why, "setting the job aside; it must now be resumed manually");
@@ -230,7 +230,7 @@ impl Shared {
             // The oldest job is claimed first.
             return Some(job.submitted_at.min(now));
         }
-        let is_timed = job.status == JobStatus::Paused && job.submitter.is_some();
+        let is_timed = job.status == JobStatus::Paused && job.submitter.is_some() && !job.job_id.is_child();
         job.until.filter(|until| is_timed && *until > now)
     }
 
@@ -294,7 +294,8 @@ fn goes_on(job: &JobRow, now: Timestamp) -> bool {
         }
         JobStatus::Succeeded | JobStatus::Failed | JobStatus::Cancelled => false,
     };
-    job.submitter.is_some() && is_due
+    // Only its parent resumes a child.
+    job.submitter.is_some() && is_due && !job.job_id.is_child()
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

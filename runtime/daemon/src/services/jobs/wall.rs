@@ -113,7 +113,14 @@ impl Wall {
     }
 
     /// The caller's jobs, newest first.
-    pub(super) async fn list(&self, mut filter: JobFilter) -> Result<Vec<JobView>, StoreError> {
+    pub(super) async fn list(&self, filter: JobFilter) -> Result<Vec<JobView>, StoreError> {
+        let mut jobs = self.list_with_children(filter).await?;
+        // They come last, so the page lacks no other job.
+        jobs.retain(|job| !job.row.job_id.is_child());
+        Ok(jobs)
+    }
+
+    pub(super) async fn list_with_children(&self, mut filter: JobFilter) -> Result<Vec<JobView>, StoreError> {
         if !self.narrow(&mut filter.tenant) {
             return Ok(Vec::new());
         }
@@ -243,7 +250,7 @@ impl VisibleJob {
     pub(super) async fn body(&self, digest: Digest) -> Result<Blob, StoreError> {
         let Behind { store, bodies, .. } = &*self.behind;
         if !bodies.has(&**store, self.job_id, digest).await? {
-            return Err(StoreError::NoBlob { digest });
+            return bodies.shared(&**store, self.job_id, digest).await;
         }
         store.blob(digest).await
     }

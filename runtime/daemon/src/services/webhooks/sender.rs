@@ -228,6 +228,7 @@ impl Sender<'_> {
             .as_ref()
             .is_some_and(|tenant| *tenant != job.tenant)
             || job_id.is_shadow()
+            || job_id.is_child()
         {
             return Ok(job.seq);
         }

@@ -98,6 +98,7 @@ fn task(node: &str, status: TaskStatus) -> TaskRow {
         tiers: Vec::new(),
         question: None,
         level: Level::Usual,
+        child: None,
         attempt_at: None,
     }
 }

@@ -1,0 +1,139 @@
+//! Reading and changing the text of an artifact, as the blackboard's tools do. An error is the message for the agent.
+
+use std::sync::Arc;
+
+use anthill_bundle::contract::Contract;
+use anthill_contracts::job::artifact::body_of;
+use serde_json::{Value, json};
+
+/// Maximum size of an artifact that tools change.
+const BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// Size of a page. With its heading, it fits into what a model is shown of a result.
+const PAGE_BYTES: usize = 15_000;
+
+/// The newest version of an artifact.
+#[derive(Debug, Clone, Copy)]
+pub struct ArtifactText<'a> {
+    /// The artifact's name.
+    pub name: &'a str,
+    /// The version's number; 0 if there is none.
+    pub version: u32,
+    /// Its text.
+    pub text: &'a str,
+    /// Its schema, if it is JSON.
+    pub schema: Option<&'a Arc<Value>>,
+}
+
+impl ArtifactText<'_> {
+    /// Returns a line with the version, and the text from an offset on.
+    pub fn page(&self, offset: usize) -> String {
+        let Self {
+            name, version, text, ..
+        } = self;
+        let start = text.floor_char_boundary(offset);
+        let end = text.floor_char_boundary(start + PAGE_BYTES);
+        let more = if end < text.len() {
+            format!("; this is a part, which continues at `offset` {end}")
+        } else {
+            String::new()
+        };
+        format!(
+            "Version {version} of `{name}` ({} bytes{more}):\n{}",
+            text.len(),
+            &text[start..end]
+        )
+    }
+
+    /// Returns the text with one more line, or with one more entry in a list.
+    pub fn appended(&self, entry: &str, list: Option<&str>) -> Result<String, String> {
+        if entry.trim().is_empty() {
+            return Err("invalid `text`: it is empty".to_owned());
+        }
+        let Some(schema) = self.schema else {
+            let line_end = |text: &str| {
+                if text.is_empty() || text.ends_with('\n') {
+                    ""
+                } else {
+                    "\n"
+                }
+            };
+            return self.checked([self.text, line_end(self.text), entry, line_end(entry)].concat());
+        };
+        let mut document = if self.text.is_empty() {
+            empty_lists(schema)
+        } else {
+            parsed(self.text)?
+        };
+        let field = list
+            .map(|list| list.trim_start_matches('/'))
+            .filter(|list| !list.is_empty());
+        let pointer = match (&document, field) {
+            (Value::Array(_), _) => String::new(),
+            (_, Some(field)) => format!("/{field}"),
+            (document, None) => only_list(document).unwrap_or_default(),
+        };
+        let with = |mut document: Value, entry: Value| {
+            let list = document.pointer_mut(&pointer).and_then(Value::as_array_mut);
+            list.ok_or("invalid `list`: expected the field of a list in this JSON artifact")?
+                .push(entry);
+            self.checked(String::from_utf8_lossy(&body_of(&document)).into_owned())
+        };
+        // A text such as `42` is JSON by accident.
+        match serde_json::from_str(entry) {
+            Ok(value) => with(document.clone(), value)
+                .or_else(|problem| with(document.take(), entry.into()).or(Err(problem))),
+            Err(_) => with(document, entry.into()),
+        }
+    }
+
+    /// Returns the text with a passage replaced, if `version` is the newest.
+    pub fn edited(&self, version: u32, old: &str, new: &str) -> Result<String, String> {
+        let problem = match (self.text.find(old), self.text.rfind(old)) {
+            _ if version != self.version => format!("version {version} is not the current one"),
+            (None, _) => "`old` does not occur".to_owned(),
+            (first, last) if first != last => "`old` occurs more than once".to_owned(),
+            _ => return self.checked(self.text.replacen(old, new, 1)),
+        };
+        Err(format!("nothing was changed: {problem}. {}", self.page(0)))
+    }
+
+    fn checked(&self, text: String) -> Result<String, String> {
+        if text.len() > BYTES_MAX {
+            return Err(format!(
+                "nothing was changed: an artifact may have {BYTES_MAX} bytes; start another one"
+            ));
+        }
+        let Some(schema) = self.schema else {
+            return Ok(text);
+        };
+        let violations = Contract::lazy(self.name, Arc::clone(schema)).violations(&parsed(&text)?);
+        match violations.first() {
+            Some(violation) => Err(format!(
+                "nothing was changed: the result would break the artifact's contract: {}",
+                violation.detail
+            )),
+            None => Ok(text),
+        }
+    }
+}
+
+fn parsed(text: &str) -> Result<Value, String> {
+    serde_json::from_str(text)
+        .map_err(|error| format!("nothing was changed: the artifact must be JSON: {error}"))
+}
+
+/// Returns the document with which a new artifact starts.
+fn empty_lists(schema: &Value) -> Value {
+    let Some(fields) = schema["properties"].as_object() else {
+        return json!([]);
+    };
+    let lists = fields.iter().filter(|(_, field)| field["type"] == "array");
+    lists.map(|(name, _)| (name, json!([]))).collect()
+}
+
+fn only_list(document: &Value) -> Option<String> {
+    let mut lists = document.as_object()?.iter().filter(|(_, value)| value.is_array());
+    let (name, _) = lists.next()?;
+    lists.next().is_none().then(|| format!("/{name}"))
+}

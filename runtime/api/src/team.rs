@@ -1,0 +1,120 @@
+//! A job's tasks in the order of who delegated to whom, with those of its child jobs.
+
+use std::collections::BTreeMap;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::{JobId, TaskId};
+use anthill_contracts::job::plan::Plan;
+use anthill_contracts::ports::colony::JobReads;
+use anthill_contracts::ports::store::TaskRow;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Maximum number of child jobs whose tasks are listed.
+const CHILDREN_MAX: usize = 200;
+
+/// A task in the tree of a job.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct TeamMember {
+    /// The job that has the task: the one asked for, or a child of it.
+    pub job_id: JobId,
+    /// The number of tasks above it. The one that delegated it is the nearest before it with a lower depth.
+    pub depth: usize,
+    /// The name of the node that runs its child job, or the child job that has it.
+    pub runs_on: Option<String>,
+    /// The task. The cost of one with a child job includes that job's subtasks.
+    pub task: TaskRow,
+}
+
+impl TeamMember {
+    /// Returns the members of a job with these tasks.
+    pub async fn all(
+        jobs: &dyn JobReads,
+        job_id: JobId,
+        tasks: Vec<TaskRow>,
+    ) -> Result<Vec<Self>, UserError> {
+        let mut members = Vec::new();
+        let mut children = 0;
+        for member in Self::ordered(job_id, &jobs.plan(job_id).await?, tasks) {
+            let mut below = Vec::new();
+            if let Some(child) = member.task.child.as_ref().filter(|_| children < CHILDREN_MAX) {
+                children += 1;
+                match futures::future::try_join(jobs.plan(child.job_id), jobs.tasks(child.job_id)).await {
+                    Ok((plan, tasks)) => below = Self::ordered(child.job_id, &plan, tasks),
+                    // It is about to be created.
+                    Err(problem) if problem.code == &codes::JOB_NOT_FOUND => {}
+                    Err(problem) => return Err(problem),
+                }
+            }
+            for inner in &mut below {
+                inner.depth += member.depth;
+                inner.runs_on.clone_from(&member.runs_on);
+            }
+            members.push(member);
+            members.extend(below.into_iter().skip(1));
+        }
+        Ok(members)
+    }
+
+    fn ordered(job_id: JobId, plan: &Plan, tasks: Vec<TaskRow>) -> Vec<Self> {
+        let parents: BTreeMap<&str, TaskId> = plan
+            .iter()
+            .filter_map(|node| Some((node.id.as_str(), node.parent()?)))
+            .collect();
+        let tasks = in_tree_order(tasks, |task| {
+            (task.task_id, parents.get(task.node.as_str()).copied())
+        });
+        let members = tasks.into_iter().map(|(depth, task)| Self {
+            job_id,
+            depth,
+            runs_on: task.child.as_ref().map(|child| child.node.clone()),
+            task,
+        });
+        members.collect()
+    }
+}
+
+/// Puts each entry after its parent, and returns it with its depth. `ids` returns an entry's id and its parent's.
+pub fn in_tree_order<T, K: Ord>(
+    entries: impl IntoIterator<Item = T>,
+    ids: impl Fn(&T) -> (K, Option<K>),
+) -> Vec<(usize, T)> {
+    let mut below: BTreeMap<Option<K>, Vec<T>> = BTreeMap::new();
+    for entry in entries {
+        below.entry(ids(&entry).1).or_default().push(entry);
+    }
+    let mut take = |parent, depth| {
+        below
+            .remove(&parent)
+            .into_iter()
+            .flatten()
+            .rev()
+            .map(move |entry| (depth, entry))
+    };
+    let mut open: Vec<_> = take(None, 0).collect();
+    let mut ordered = Vec::new();
+    while let Some((depth, entry)) = open.pop() {
+        open.extend(take(Some(ids(&entry).0), depth + 1));
+        ordered.push((depth, entry));
+    }
+    ordered
+}
+
+/// Returns the lines that go before the name of an entry at a depth.
+pub fn branch(depth: usize) -> String {
+    depth
+        .checked_sub(1)
+        .map(|above| "│ ".repeat(above) + "├ ")
+        .unwrap_or_default()
+}
+
+/// Returns the job and the task that have a task's steps: its child job's first task, if it has a child.
+pub fn steps_of(job_id: JobId, task: &TaskRow) -> (JobId, TaskId) {
+    task.child.as_ref().map_or((job_id, task.task_id), |child| {
+        (
+            child.job_id,
+            TaskId::derive(child.job_id, &task.node, task.label.as_ref().map(|_| 0)),
+        )
+    })
+}

@@ -1,0 +1,89 @@
+//! The shared artifacts of a job, which belong to no task, and the authors of all changes to artifacts.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::id::{JobId, TaskId, ToolCallId};
+use crate::job::artifact::ArtifactVersion;
+use crate::job::event::JobEvent;
+
+/// The state of a job's shared artifacts.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct SharedArtifacts {
+    /// The artifacts by name.
+    pub named: BTreeMap<String, SharedArtifact>,
+    /// The authors of the changes with each key, and the number of restarts before each.
+    authors: BTreeMap<ToolCallId, Vec<(TaskId, u64)>>,
+    /// The number of the latest restart of each task.
+    restarted: BTreeMap<TaskId, u64>,
+    restarts: u64,
+}
+
+/// A shared artifact.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct SharedArtifact {
+    /// The text of its newest version.
+    pub text: String,
+    /// Its versions, oldest first.
+    pub versions: Vec<Arc<ArtifactVersion>>,
+}
+
+impl SharedArtifacts {
+    /// Returns the id that their versions name as the owner.
+    pub fn owner(job_id: JobId) -> TaskId {
+        TaskId::derive(job_id, "#blackboard", None)
+    }
+
+    /// Returns the authors of the changes with a key, each with the number of restarts before its change.
+    pub fn authors(&self, key: ToolCallId) -> &[(TaskId, u64)] {
+        self.authors.get(&key).map_or(&[], Vec::as_slice)
+    }
+
+    /// Whether a task has started over since there were so many restarts.
+    pub fn has_restarted(&self, task_id: TaskId, since: u64) -> bool {
+        self.restarted
+            .get(&task_id)
+            .is_some_and(|restart| *restart > since)
+    }
+
+    pub(super) fn apply(&mut self, event: &JobEvent) {
+        match event {
+            JobEvent::SharedArtifactChanged { version, splice } => {
+                let artifact = self.named.entry(version.name.clone()).or_default();
+                splice.apply(&mut artifact.text);
+                artifact.versions.push(Arc::clone(version));
+                self.note_author(version);
+            }
+            JobEvent::ArtifactPosted { version, .. } => self.note_author(version),
+            JobEvent::TaskReopened { task_id, .. }
+            | JobEvent::TaskEscalated { task_id, .. }
+            | JobEvent::TaskRetried {
+                task_id,
+                reason: Some(_),
+                ..
+            } => self.note_restart(*task_id),
+            JobEvent::ArtifactReviewed { task_id, review } if !review.accepted() => {
+                self.note_restart(*task_id);
+            }
+            _ => {}
+        }
+    }
+
+    fn note_author(&mut self, version: &ArtifactVersion) {
+        if let Some(change) = &version.change {
+            self.authors
+                .entry(version.key)
+                .or_default()
+                .push((change.by, self.restarts));
+        }
+    }
+
+    fn note_restart(&mut self, task_id: TaskId) {
+        if !self.authors.is_empty() {
+            self.restarts += 1;
+            self.restarted.insert(task_id, self.restarts);
+        }
+    }
+}

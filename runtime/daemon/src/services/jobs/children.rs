@@ -1,0 +1,156 @@
+//! Placing child jobs on nodes, and bringing their parents' orders to them. They take no job slot: each parent limits its own.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::NodeId;
+use anthill_contracts::job::event::{Frame, JobEvent};
+use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::ports::store::StoreError;
+use anthill_supervisors::lead::machine::{ChildOrder, JobRequest};
+
+use super::acting::to_the_end;
+use super::ownership::Held;
+use super::places::{Places, Pool};
+use super::{JobService, Room, commands};
+
+const TOPIC: &str = "child order";
+
+impl JobService {
+    /// Makes this service the host of its node's children. The service holds the node, so the host must not keep it alive.
+    pub(super) fn host_children(&self) {
+        let shared = Arc::downgrade(&self.shared);
+        let tasks = self.tasks.downgrade();
+        self.shared.node.host_children(Arc::new(move |order| {
+            let service = shared
+                .upgrade()
+                .zip(tasks())
+                .map(|(shared, tasks)| Self { shared, tasks });
+            Box::pin(async { service.ok_or(StoreError::LeaseLost)?.route_order(order).await })
+        }));
+    }
+
+    /// Starts to handle the orders of parents on other nodes.
+    pub(super) fn serve_children(&self) {
+        commands::on(self, TOPIC, |service, order| async move {
+            service.apply_order(order).await
+        });
+    }
+
+    async fn route_order(&self, order: ChildOrder) -> Result<String, UserError> {
+        let shared = &self.shared;
+        let here = shared.cluster.node_id();
+        let owner = if shared.node.is_leading(order.job_id) {
+            Some(here)
+        } else {
+            shared.remote_owner(order.job_id).await?
+        };
+        let node = match owner {
+            Some(owner) => owner,
+            None if order.limits.is_some() && shared.cluster.is_shared() => self.place(&order).await?,
+            None => here,
+        };
+        if node == here {
+            self.apply_order(order).await?;
+        } else {
+            match shared.cluster.ask(node, TOPIC, &order).await {
+                // The parent's node has all that the child needs.
+                Err(_) if owner.is_none() => {
+                    return self.apply_order(order).await.map(|()| self.name_of(here));
+                }
+                applied => applied?,
+            }
+        }
+        Ok(self.name_of(node))
+    }
+
+    fn name_of(&self, node: NodeId) -> String {
+        self.shared
+            .cluster
+            .cards()
+            .get(&node)
+            .map(|card| card.name.clone())
+            .unwrap_or_default()
+    }
+
+    /// Returns the nodes that can run a child in turn.
+    async fn place(&self, order: &ChildOrder) -> Result<NodeId, UserError> {
+        let shared = &self.shared;
+        let mut needs = shared.needs(self.spec_of(order).await?).await?;
+        // No card lists these, so the node checks them itself.
+        needs.retain(|need| {
+            !["program:", "path:", "script:"]
+                .iter()
+                .any(|kind| need.starts_with(kind))
+        });
+        let mut nodes = shared.peers_with(&needs);
+        nodes.push(shared.cluster.node_id());
+        nodes.sort_unstable();
+        Ok(nodes[shared.placements.fetch_add(1, Ordering::Relaxed) % nodes.len()])
+    }
+
+    async fn spec_of(&self, order: &ChildOrder) -> Result<JobSpec, StoreError> {
+        if let Some(JobEvent::JobSubmitted { spec }) = order.opening.first() {
+            return Ok(JobSpec::clone(spec));
+        }
+        let job_id = order.job_id;
+        let first = self.shared.store.frames(job_id, 1, 1).await?;
+        first
+            .first()
+            .and_then(Frame::spec)
+            .map(|spec| JobSpec::clone(spec))
+            .ok_or(StoreError::NoJob { job_id })
+    }
+
+    async fn apply_order(&self, mut order: ChildOrder) -> Result<(), UserError> {
+        let job_id = order.job_id;
+        let answers = std::mem::take(&mut order.answers);
+        if order.limits.is_none() || !self.shared.node.is_leading(job_id) {
+            self.start_or_cancel(order).await?;
+        }
+        if !answers.is_empty() {
+            self.shared
+                .node
+                .tell(job_id, JobRequest::Relayed(answers))
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn start_or_cancel(&self, order: ChildOrder) -> Result<(), UserError> {
+        let job_id = order.job_id;
+        let shared = Arc::clone(&self.shared);
+        let spec = self.spec_of(&order).await?;
+        let tenant = spec.tenant.clone();
+        if order.limits.is_some()
+            && shared.cluster.is_shared()
+            && !shared.unmet(&shared.needs(spec).await?).await?.is_empty()
+        {
+            return Err(UserError::new(
+                &codes::NO_NODE,
+                "this node lacks what the job needs",
+            ));
+        }
+        let place = Arc::new(Places::new(1))
+            .take(Pool::All, &tenant, None)
+            .ok()
+            .filter(|_| order.limits.is_none() || !shared.places.is_closed());
+        let place = place.ok_or_else(|| UserError::new(&codes::SERVER_BUSY, "the node is stopping"))?;
+        self.tasks
+            .carry_out(async move {
+                let _turn = shared.turn_with(job_id).await;
+                shared.acquire(job_id, &tenant).await?;
+                let started = shared.node.order_child(order).await;
+                if !matches!(started, Ok(Some(_))) {
+                    shared.release(job_id, &tenant, Held::Waits).await;
+                }
+                Ok((
+                    (),
+                    to_the_end(started?.map(|run| (run, Room::new(&shared, place)))),
+                ))
+            })
+            .await
+    }
+}

@@ -1,0 +1,281 @@
+//! The blackboard's tools: reading, appending to and editing a shared artifact or an earlier node's output.
+//!
+//! A change and the outcome of its call are in one frame, so a call that is repeated after a crash changes nothing.
+
+use std::sync::Arc;
+
+use anthill_actors::blackboard::edits::ArtifactText;
+use anthill_actors::dispatch::{CallIntent, CallOrder};
+use anthill_actors::lead_tools::LeadCall;
+use anthill_contracts::digest::{Blob, Digest};
+use anthill_contracts::id::{ArtifactId, StepId, TaskId, ToolCallId, is_name};
+use anthill_contracts::job::artifact::{ArtifactVersion, Change, Splice, Trust};
+use anthill_contracts::job::bundle::TEXT;
+use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::plan::NodeKind;
+use anthill_contracts::job::state::{JobState, SharedArtifacts};
+use anthill_contracts::job::wait::{WaitOutcome, Wanted};
+use serde_json::json;
+
+use super::coordination::followed;
+use super::messages::LeadStep;
+use super::parts::{lineage, root_of};
+use super::{Bugs, Lead};
+
+/// Maximum number of a job's shared artifacts.
+const SHARED_MAX: usize = 64;
+
+/// Returns a shared artifact, which is empty until its first change.
+pub(super) fn shared<'a>(job: &'a JobState, name: &'a str) -> ArtifactText<'a> {
+    let artifact = job.shared.named.get(name);
+    ArtifactText {
+        name,
+        version: artifact
+            .and_then(|artifact| artifact.versions.last())
+            .map_or(0, |newest| newest.version),
+        text: artifact.map_or("", |artifact| &artifact.text),
+        schema: None,
+    }
+}
+
+/// Returns the task whose output a name means, or `None` for a shared artifact.
+fn owner_named(job: &JobState, by: TaskId, name: &str) -> Result<Option<TaskId>, String> {
+    let root = job.node_of(root_of(job, by)).zip(job.plan.as_ref());
+    let named = followed(job, by, name, None)
+        .ok()
+        .and_then(|owner| Some((owner, job.node_of(owner)?.1)));
+    match named.zip(root) {
+        _ if job.shared.named.contains_key(name) => Ok(None),
+        Some(((owner, node), ((_, own), plan)))
+            if node.kind != NodeKind::Map
+                && job.tasks[&owner].output.is_some()
+                && plan.before(own).iter().any(|before| before.id == node.id) =>
+        {
+            Ok(Some(owner))
+        }
+        named if named.is_some() || job.node_index(name).is_some() => Err(format!(
+            "`{name}` is a node of the plan that has no single output before yours: use another name"
+        )),
+        _ if is_name(name) => Ok(None),
+        _ => Err(
+            "invalid `name`: expected lowercase letters, digits, `-` and `_`, such as `findings`".to_owned(),
+        ),
+    }
+}
+
+/// Returns the wait for a new version of an artifact.
+pub(super) fn awaited(job: &JobState, by: TaskId, call: LeadCall) -> Result<Wanted, String> {
+    Ok(match call {
+        LeadCall::Subscribe {
+            node, item, after, ..
+        } => Wanted::Version {
+            of: followed(job, by, &node, item.as_deref())?,
+            after: after.unwrap_or(0),
+        },
+        LeadCall::ReadArtifact {
+            name,
+            after: Some(after),
+            offset,
+            ..
+        } => match owner_named(job, by, &name.0)? {
+            Some(of) => Wanted::Version { of, after },
+            None => Wanted::Artifact {
+                name: name.0,
+                after,
+                offset: offset.unwrap_or(0),
+            },
+        },
+        _ => return Err("it does not wait".to_owned()),
+    })
+}
+
+/// Returns an artifact's new text, if a call changes it, and the result for the agent.
+fn applied(
+    job: &JobState,
+    (by, key): (TaskId, ToolCallId),
+    artifact: ArtifactText<'_>,
+    call: &LeadCall,
+) -> Result<(Option<String>, String), String> {
+    let name = artifact.name;
+    Ok(match call {
+        LeadCall::AppendArtifact { .. } if is_from_before_restart(job, by, key) => (
+            None,
+            "An earlier attempt has already appended this entry, so it was not added again.".to_owned(),
+        ),
+        LeadCall::AppendArtifact { text, list, .. } => (
+            Some(artifact.appended(text, list.as_deref())?),
+            format!("Appended to `{name}`."),
+        ),
+        LeadCall::EditArtifact {
+            version, old, new, ..
+        } => (
+            Some(artifact.edited(*version, old, new)?),
+            format!("`{name}` is now at version {}.", artifact.version + 1),
+        ),
+        LeadCall::ReadArtifact { offset, .. } if artifact.version > 0 || !artifact.text.is_empty() => {
+            (None, artifact.page(offset.unwrap_or(0)))
+        }
+        _ => (
+            None,
+            format!(
+                "`{name}` is empty, at version 0. The shared artifacts are: {:?}",
+                job.shared.named.keys()
+            ),
+        ),
+    })
+}
+
+impl<B: Bugs> Lead<B> {
+    /// Makes a call that does not wait, and returns the order for its agent.
+    pub(super) fn use_artifact(
+        &mut self,
+        by: TaskId,
+        intent: &CallIntent,
+        name: &str,
+        call: &LeadCall,
+    ) -> Result<CallOrder, String> {
+        let job = &self.record.job;
+        let owner = owner_named(job, by, name)?;
+        let contracts = &self.roles.bundle().contracts;
+        let any = Arc::new(json!({}));
+        let mut artifact = ArtifactText {
+            schema: contracts.get(name),
+            ..shared(job, name)
+        };
+        let mut contract = if artifact.schema.is_some() { name } else { TEXT };
+        if let Some(owner) = owner {
+            let task = &job.tasks[&owner];
+            let digest = task
+                .own_versions()
+                .last()
+                .map(|newest| newest.body)
+                .or(task.output)
+                .ok_or("it has no output")?;
+            let mut bodies = self.newest_body.iter().chain(&intent.loaded);
+            let Some(body) = bodies.find(|body| body.digest() == digest) else {
+                return Ok(CallOrder::Load(digest));
+            };
+            let role = self.role_of(owner).map(|role| &role.spec);
+            if !matches!(call, LeadCall::ReadArtifact { .. })
+                && role.is_none_or(|role| !role.checks.is_empty() || role.compose.is_some())
+            {
+                return Err(format!(
+                    "a change to `{name}` needs a review, so only a role with `proposes` can make it"
+                ));
+            }
+            contract = role.map_or(TEXT, |role| &role.output);
+            artifact = ArtifactText {
+                name,
+                version: task.versions.last().map_or(0, |newest| newest.version),
+                text: str::from_utf8(body.bytes()).map_err(|_| "it is not text")?,
+                schema: contracts.get(contract).or((contract != TEXT).then_some(&any)),
+            };
+        }
+        let key = ToolCallId::derive(
+            StepId::derive(owner.unwrap_or_else(|| SharedArtifacts::owner(job.job_id)), 0),
+            name,
+            &identity(call),
+        );
+        let (changed, text) = applied(job, (by, key), artifact, call)?;
+        if let Some(changed) = changed {
+            if owner.is_none() && artifact.version == 0 && job.shared.named.len() >= SHARED_MAX {
+                return Err(format!(
+                    "the job has its maximum of {SHARED_MAX} shared artifacts: use one of them"
+                ));
+            }
+            let contract = contract.to_owned();
+            self.record_change((by, key), (name, owner), contract, changed);
+        }
+        self.record_wait(
+            (by, intent.call_id),
+            Wanted::Artifact {
+                name: name.to_owned(),
+                after: 0,
+                offset: 0,
+            },
+            None,
+        );
+        self.end_wait(
+            by,
+            WaitOutcome {
+                is_granted: true,
+                text,
+                ..WaitOutcome::default()
+            },
+        );
+        Ok(self.order_of_wait(by))
+    }
+
+    fn record_change(
+        &mut self,
+        (by, key): (TaskId, ToolCallId),
+        (name, node): (&str, Option<TaskId>),
+        contract: String,
+        text: String,
+    ) {
+        let job = &self.record.job;
+        let owner = node.unwrap_or_else(|| SharedArtifacts::owner(job.job_id));
+        let (name, newest, first) = match node.map(|owner| &job.tasks[&owner]) {
+            Some(task) => (contract.as_str(), task.versions.last(), task.output),
+            None => (
+                name,
+                job.shared
+                    .named
+                    .get(name)
+                    .and_then(|artifact| artifact.versions.last()),
+                None,
+            ),
+        };
+        let parent = newest.map(|newest| newest.body);
+        let version = Arc::new(ArtifactVersion {
+            artifact_id: ArtifactId::derive(owner, name),
+            name: name.to_owned(),
+            version: newest.map_or(0, |newest| newest.version) + 1,
+            parent,
+            body: Digest::of(text.as_bytes()),
+            bytes: text.len() as u64,
+            owner,
+            key,
+            contract,
+            model: "none".to_owned(),
+            trust: Trust::External,
+            change: Some(Box::new(Change {
+                owner,
+                base: parent.or(first).unwrap_or_else(|| Digest::of(&[])),
+                by,
+            })),
+        });
+        let shown = LeadStep::ShowVersion(Arc::clone(&version));
+        if node.is_some() {
+            let body = self.newest_body.insert(Blob::new(text.into_bytes()));
+            self.record.outbox.blobs.push(body.clone());
+            self.record.emit(JobEvent::ArtifactPosted {
+                task_id: owner,
+                version,
+            });
+        } else {
+            let splice = Box::new(Splice::between(shared(job, &version.name).text, &text));
+            self.record
+                .emit(JobEvent::SharedArtifactChanged { version, splice });
+        }
+        self.record.hold(shown);
+    }
+}
+
+/// Returns the text that equal appends have in common.
+fn identity(call: &LeadCall) -> String {
+    match call {
+        LeadCall::AppendArtifact { text, list, .. } => json!([text.trim(), list]).to_string(),
+        _ => String::new(),
+    }
+}
+
+/// Whether a task repeats a change that was made before it, or a task above it, started over.
+fn is_from_before_restart(job: &JobState, by: TaskId, key: ToolCallId) -> bool {
+    let caller = |task_id| job.children.call_of(task_id).map(|call| call.caller);
+    job.shared.authors(key).iter().any(|(author, since)| {
+        let is_above_author = |above| lineage(job, *author).any(|other| other == above);
+        *author != by && caller(by).is_some() && caller(by) == caller(*author)
+            || lineage(job, by).any(|above| job.shared.has_restarted(above, *since) && is_above_author(above))
+    })
+}

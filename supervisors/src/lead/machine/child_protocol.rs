@@ -1,0 +1,253 @@
+//! A parent's orders for a child job, and the reports that it reads from that child's journal.
+//!
+//! An order describes a state, not an action, so it may be delivered late or twice.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::id::{JobId, TaskId, ToolCallId};
+use anthill_contracts::job::artifact::{ArtifactVersion, Review};
+use anthill_contracts::job::budget::{Amount, Dimension, Limits};
+use anthill_contracts::job::child::{ChildUsage, ParentTask, RelayedCall};
+use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::plan::{Plan, PlanNode};
+use anthill_contracts::job::provenance::{ForkPoint, Provenance};
+use anthill_contracts::job::shape::Part;
+use anthill_contracts::job::spec::{JobSpec, Omission, Shape};
+use anthill_contracts::job::step::StepKind;
+use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::job::wait::Wanted;
+use anthill_contracts::ports::store::JobStatus;
+use anthill_contracts::trace::JobTrace;
+use serde::{Deserialize, Serialize};
+
+use super::assignment::author_of;
+use super::ending::Closing;
+use super::inheritance::Inheritance;
+use super::parts::{PARTS_AUTHOR, lineage};
+use crate::lead::budgeted_job::BudgetedJob;
+
+/// The state that a parent wants for one run of a child.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct ChildOrder {
+    /// The parent's task.
+    pub task_id: TaskId,
+    /// The child.
+    pub job_id: JobId,
+    /// The last frame of its journal before this run.
+    pub after: u64,
+    /// Its first frame, unless it is known to have one.
+    pub opening: Vec<JobEvent>,
+    /// Its limits, with the wall time of this run alone; `None` cancels it.
+    pub limits: Option<Limits>,
+    /// The outcomes of its calls.
+    pub answers: Vec<RelayedAnswer>,
+}
+
+impl ChildOrder {
+    /// Whether a child whose journal has this length and end still has the run before it or is within it.
+    pub fn is_due(&self, seq: u64, status: JobStatus, reason: Option<ReasonCode>) -> bool {
+        !status.is_terminal()
+            && (self.limits.is_none()
+                || seq <= self.after
+                || status == JobStatus::Running
+                || reason == Some(ReasonCode::Interrupted))
+    }
+}
+
+/// The outcome of a call that a relay task has made.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RelayedAnswer {
+    pub(super) caller: TaskId,
+    /// The call's id in the child.
+    pub call_id: ToolCallId,
+    pub(super) output: Digest,
+}
+
+/// The state of a child according to its journal.
+#[derive(Debug, Clone)]
+pub struct ChildReport {
+    pub(super) task_id: TaskId,
+    pub(super) job_id: JobId,
+    pub(super) after: u64,
+    pub(super) seq: u64,
+    /// The name of the node that runs it, if that is known.
+    pub node: Option<String>,
+    pub(super) usage: ChildUsage,
+    /// The calls that it waits for, each with the name of its caller's plan node.
+    pub calls: Vec<(Arc<RelayedCall>, String)>,
+    pub(super) open_tasks: BTreeSet<TaskId>,
+    pub(super) stop: Option<ChildStop>,
+}
+
+/// The end of a run.
+#[derive(Debug, Clone)]
+pub(super) enum ChildStop {
+    Succeeded {
+        output: Option<Digest>,
+        work: Option<(Arc<ArtifactVersion>, Option<Review>)>,
+    },
+    Failed(ReasonCode, String),
+    /// All its agents wait for the parent.
+    Waits,
+    Exhausted(Dimension),
+    /// It has paused for a reason that pauses the parent too, unless that reason may have passed since.
+    Paused(Option<Closing>),
+}
+
+impl ChildReport {
+    /// Reads a child whose journal has `seq` frames. `is_recent` says that its run was seen to be open under this lead.
+    pub fn of(order: &ChildOrder, (child, seq): (&BudgetedJob, u64), is_recent: bool) -> Self {
+        let calls = child
+            .waits
+            .open(&child.tasks)
+            .into_iter()
+            .filter_map(|wait| match &wait.wanted {
+                Wanted::Parent(call) => Some((Arc::clone(call), child.node_of(wait.task_id)?.1.id.clone())),
+                _ => None,
+            });
+        let open = child.tasks.iter().filter(|(_, task)| !task.status.is_terminal());
+        Self {
+            task_id: order.task_id,
+            job_id: order.job_id,
+            after: order.after,
+            seq,
+            node: None,
+            usage: usage_of(child),
+            calls: calls.collect(),
+            open_tasks: open.map(|(task_id, _)| *task_id).collect(),
+            stop: (!order.is_due(seq, child.status, child.reason)).then(|| stop_of(child, is_recent)),
+        }
+    }
+
+    /// Whether the run has ended.
+    pub const fn is_last(&self) -> bool {
+        self.stop.is_some()
+    }
+}
+
+fn usage_of(child: &BudgetedJob) -> ChildUsage {
+    let mut failed_tools = BTreeMap::new();
+    // A relayed call costs nothing here, and its relay task reports its failure.
+    for step in child
+        .tasks
+        .values()
+        .flat_map(|task| &task.steps)
+        .filter(|step| step.cost.steps > 0)
+    {
+        if let (StepKind::Tool { tool, .. }, Some(failure)) = (
+            &step.kind,
+            step.details.as_ref().and_then(|details| details.failure.as_ref()),
+        ) {
+            failed_tools
+                .entry(tool.clone())
+                .or_insert_with(|| (0, failure.clone()))
+                .0 += 1;
+        }
+    }
+    ChildUsage {
+        spent: child.spent.minus(Amount {
+            agents: 1,
+            wall_ms: u64::MAX,
+            ..Amount::ZERO
+        }),
+        billing: child.billing,
+        warnings: child.warnings.clone(),
+        failed_tools,
+    }
+}
+
+fn stop_of(child: &BudgetedJob, is_recent: bool) -> ChildStop {
+    let detail = child.detail.clone();
+    match (child.status, child.reason.unwrap_or(ReasonCode::Defect)) {
+        (JobStatus::Succeeded, _) => {
+            let task = child.tasks.values().next();
+            let work =
+                task.and_then(|task| Some((Arc::clone(task.versions.last()?), task.reviews.last().cloned())));
+            ChildStop::Succeeded {
+                output: child.output,
+                work,
+            }
+        }
+        (JobStatus::Cancelled, reason) => ChildStop::Failed(reason, "its child job was cancelled".to_owned()),
+        (JobStatus::Failed, reason) => ChildStop::Failed(reason, detail),
+        (_, ReasonCode::Unanswered) => ChildStop::Waits,
+        (_, ReasonCode::BudgetExhausted(dimension)) => ChildStop::Exhausted(dimension),
+        (_, reason) => {
+            let pause = Closing::Pause {
+                reason,
+                detail,
+                provider: child.provider.clone(),
+            };
+            ChildStop::Paused(is_recent.then(|| child.obstacle.clone().map_or(pause, Closing::Held)))
+        }
+    }
+}
+
+/// Returns the first frame of a task's child: the parent's specification, with that task as the whole plan.
+pub(super) fn opening(
+    job: &BudgetedJob,
+    task_id: TaskId,
+    budget: Limits,
+    inheritance: &Inheritance,
+) -> Option<Vec<JobEvent>> {
+    let (_, own) = job.node_of(task_id)?;
+    let task = &job.tasks[&task_id];
+    let node = PlanNode {
+        role: own.role.clone(),
+        instructions: own.instructions.clone(),
+        review: own.review,
+        budget: own.budget,
+        items: task.item.iter().map(|item| item.label.clone()).collect(),
+        part: own.part.as_ref().map(|_| Box::new(Part::Assignment)),
+        ..PlanNode::new(own.id.clone(), own.kind)
+    };
+    let plan = Plan {
+        nodes: vec![Arc::new(node)],
+        ..Plan::default()
+    };
+    let spec = job.spec.as_deref()?;
+    let mut spec = JobSpec {
+        shape: Shape::Plan,
+        plan: Some(plan.clone()),
+        budget,
+        trace: Some(JobTrace::new(job.job_id, spec.trace.as_ref()).task(task_id, task.base().times)),
+        ..spec.clone()
+    };
+    spec.work.omits_steps = Omission::default();
+    let above = lineage(job, task_id)
+        .skip(1)
+        .filter_map(|above| author_of(job, above).map(str::to_owned));
+    let forked = inheritance
+        .tasks
+        .get(&task_id)
+        .map(|theirs| JobId::child(*theirs, task.base().times));
+    let provenance = Box::new(Provenance {
+        trial: None,
+        // A fork's child without a record names a job that does not exist, so that it does not reuse the work of other jobs either.
+        fork: job.fork().map(|_| ForkPoint {
+            parent: forked.unwrap_or_else(|| JobId::child(task_id, u32::MAX)),
+            at: None,
+        }),
+        parent: Some(ParentTask {
+            job_id: job.job_id,
+            task_id,
+            above: above.collect(),
+        }),
+        ..job.provenance.as_deref().cloned().unwrap_or_default()
+    });
+    let mut events = vec![
+        JobEvent::JobSubmitted { spec: Arc::new(spec) },
+        JobEvent::ProvenanceRecorded { provenance },
+        JobEvent::PlanProposed {
+            plan,
+            author: PARTS_AUTHOR.to_owned(),
+        },
+    ];
+    events.extend(task.item.clone().map(|item| JobEvent::NodeExpanded {
+        node: own.id.clone(),
+        items: vec![item],
+    }));
+    Some(events)
+}

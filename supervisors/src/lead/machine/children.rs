@@ -1,0 +1,336 @@
+//! A parent's supervision of its child jobs: their starts, their budgets and their ends.
+//!
+//! A child works in runs. The parent records a grant from its own budget before each run, and charges the cost when the child has
+//! paused or ended. Only the parent starts a run, so a paused child needs no reservation. A crash of either does not end a run.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use anthill_contracts::id::{ArtifactId, JobId, TaskId};
+use anthill_contracts::job::artifact::{ArtifactVersion, Review, Trust};
+use anthill_contracts::job::budget::{Amount, Dimension, Limits};
+use anthill_contracts::job::child::{Child, ChildPhase, ChildUsage};
+use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::plan::NodeKind;
+use anthill_contracts::job::task::TaskStatus;
+use anthill_contracts::job::wait::{DELEGATE, EXPAND};
+
+use super::child_protocol::{ChildOrder, ChildReport, ChildStop, opening};
+use super::ending::{Closing, LeadState};
+use super::messages::{Cx, LeadStep};
+use super::{Bugs, Lead};
+
+/// The factor by which a grant grows after it was too small.
+const GRANT_GROWTH: u64 = 4;
+
+/// A lead's links to its children. They end with the lead, and the next one makes them again from the journal.
+#[derive(Debug, Clone, Default)]
+pub(super) struct ChildLinks {
+    /// The tasks whose child is due for a run.
+    pub(super) queue: VecDeque<TaskId>,
+    /// The latest order for each child that runs or is being cancelled, and its latest report.
+    links: BTreeMap<TaskId, (Arc<ChildOrder>, Option<Box<ChildReport>>)>,
+    /// The least grant that may pay for the next step of a child that has reached a limit.
+    needs: BTreeMap<TaskId, Amount>,
+}
+
+impl ChildLinks {
+    pub(super) fn is_idle(&self) -> bool {
+        self.queue.is_empty() && self.links.is_empty()
+    }
+}
+
+impl<B: Bugs> Lead<B> {
+    /// Whether a task runs as a child job. One that depends on more than a child can be given runs in this job.
+    pub(super) fn spreads(&self, task_id: TaskId) -> bool {
+        let job = &self.record.job;
+        let Some(((_, node), plan)) = job.node_of(task_id).zip(job.plan.as_ref()) else {
+            return false;
+        };
+        job.children.open.contains(&task_id)
+            || self.role_of(task_id).is_some_and(|role| role.spec.spread)
+                && (node.kind == NodeKind::Map || node.parent().is_some() && !node.is_relay())
+                && !(job.job_id.is_child() || job.job_id.is_shadow() || job.has_workspace() || job.tasks[&task_id].has_begun())
+// A child would not get a person's objections.
+&& job.tasks[&task_id].objections().next().is_none()
+                && !(self.rules.may_apply(DELEGATE) || self.rules.may_apply(EXPAND))
+                && plan.subplans_around(node).all(|subplan| subplan.budget == Limits::default())
+    }
+
+    /// Returns what the running children have reported beyond what is charged.
+    pub(super) fn spent_by_children(&self) -> Amount {
+        let reports = self
+            .children
+            .links
+            .values()
+            .filter_map(|(_, report)| report.as_ref());
+        reports.fold(Amount::ZERO, |sum, report| {
+            sum.plus(
+                report
+                    .usage
+                    .spent
+                    .minus(self.record.job.children.of[&report.task_id].usage.spent),
+            )
+        })
+    }
+
+    /// Starts the runs that are due, and brings the orders of all children up to date.
+    pub(super) fn supervise_children(&mut self, cx: Cx) {
+        for task_id in self.record.job.children.open.clone() {
+            self.order_child(cx, task_id);
+        }
+        while self.state == LeadState::Working
+            && self.deferred.is_empty()
+            && self.children.links.len() < self.record.agents_max()
+            && let Some(task_id) = self.children.queue.front().copied()
+        {
+            let job = &self.record.job;
+            let task = &job.tasks[&task_id];
+            let is_launched = task.node.is_some_and(|node| self.standing().has_launched(node));
+            if is_launched
+                && !(task.status.is_terminal()
+                    || task.outdated
+                    || job.is_blocked(task_id)
+                    || self.children.links.contains_key(&task_id))
+            {
+                let Some(grant) = self.grant(cx, task_id) else {
+                    return;
+                };
+                self.start_run(task_id, grant);
+                self.order_child(cx, task_id);
+            }
+            self.children.queue.pop_front();
+        }
+    }
+
+    /// Returns a child's share of what is left. If that is too little, it waits for other reservations, or the job pauses.
+    fn grant(&mut self, cx: Cx, task_id: TaskId) -> Option<Amount> {
+        let job = &self.record.job;
+        let start = Amount {
+            agents: u64::from(!job.tasks[&task_id].has_begun()),
+            wall_ms: cx.run_ms + 1,
+            ..Amount::ZERO
+        };
+        let need = self.children.needs.get(&task_id).copied().unwrap_or_default();
+        let lacks = |dimension: &Dimension| {
+            job.ledger
+                .left(*dimension)
+                .is_some_and(|left| left < need.plus(start).get(*dimension))
+        };
+        if let Some(dimension) = Dimension::ALL.into_iter().find(lacks) {
+            if self.children.links.is_empty() && self.phases.busy() == 0 {
+                self.exhaust(Some((task_id, need)), dimension);
+            }
+            return None;
+        }
+        // One share stays with the parent's own agents.
+        let shares =
+            1 + (self.children.links.len() + self.children.queue.len()).min(self.record.agents_max()) as u64;
+        Some(Amount::from_fn(|dimension| {
+            let left = job
+                .ledger
+                .left(dimension)
+                .filter(|_| dimension != Dimension::Wall);
+            let left = left.unwrap_or(0).saturating_sub(start.get(dimension));
+            (left / shares)
+                .max(need.get(dimension).saturating_mul(GRANT_GROWTH))
+                .min(left)
+        }))
+    }
+
+    fn start_run(&mut self, task_id: TaskId, grant: Amount) {
+        let job = &self.record.job;
+        let task = &job.tasks[&task_id];
+        let job_id = JobId::child(task_id, task.base().times);
+        let phase = ChildPhase::Running(grant);
+        let child = match job
+            .children
+            .of
+            .get(&task_id)
+            .filter(|child| child.job_id == job_id)
+        {
+            Some(child) => Child {
+                phase,
+                ..Child::clone(child)
+            },
+            None => Child {
+                job_id,
+                phase,
+                seq: 0,
+                node: String::new(),
+                usage: ChildUsage::default(),
+            },
+        };
+        if !task.has_begun() {
+            let attempt = task.attempt + 1;
+            self.record.emit(JobEvent::TaskStarted { task_id, attempt });
+        }
+        self.record.emit(JobEvent::ChildChanged {
+            task_id,
+            child: Arc::new(child),
+        });
+    }
+
+    /// Whether the work of a task's child still counts.
+    fn wants_child(&self, task_id: TaskId) -> bool {
+        let job = &self.record.job;
+        let task = &job.tasks[&task_id];
+        self.state != LeadState::Closing(Closing::Cancel)
+            && !task.status.is_terminal()
+            && !task.outdated
+            && task.has_begun()
+    }
+
+    fn order_child(&mut self, cx: Cx, task_id: TaskId) {
+        let job = &self.record.job;
+        let child = &job.children.of[&task_id];
+        let grant = match child.phase {
+            _ if !self.wants_child(task_id) => None,
+            ChildPhase::Running(grant) => Some(grant),
+            ChildPhase::Paused(_) | ChildPhase::Ended => return,
+        };
+        let link = self.children.links.get(&task_id);
+        let answers = self.relayed_answers(task_id, link.and_then(|(_, report)| report.as_deref()));
+        if link.is_some_and(|(order, _)| {
+            order.limits.is_some() == grant.is_some()
+                && answers.iter().all(|answer| order.answers.contains(answer))
+        }) {
+            return;
+        }
+        let limits = grant.map(|grant| {
+            // The parent has paid for the first agent.
+            let allowed = child.usage.spent.plus(grant).plus(Amount {
+                agents: 1,
+                ..Amount::ZERO
+            });
+            Limits::from_fn(|dimension| {
+                let left = job.ledger.left(dimension)?;
+                Some(if dimension == Dimension::Wall {
+                    left.saturating_sub(cx.run_ms).max(1)
+                } else {
+                    allowed.get(dimension)
+                })
+            })
+        });
+        let order = Arc::new(ChildOrder {
+            task_id,
+            job_id: child.job_id,
+            after: child.seq,
+            opening: opening(job, task_id, limits.unwrap_or_default(), &self.record.inheritance)
+                .filter(|_| child.seq == 0)
+                .unwrap_or_default(),
+            limits,
+            answers,
+        });
+        if limits.is_some() && job.tasks[&task_id].status == TaskStatus::Pending {
+            self.record.emit(JobEvent::TaskResumed { task_id });
+        }
+        let report = self
+            .children
+            .links
+            .remove(&task_id)
+            .and_then(|(_, report)| report);
+        self.children.links.insert(task_id, (Arc::clone(&order), report));
+        self.record.hold(LeadStep::Child(order));
+    }
+
+    pub(super) fn on_child(&mut self, mut report: Box<ChildReport>) {
+        let task_id = report.task_id;
+        let link = self.children.links.get(&task_id);
+        if link.is_none_or(|(order, _)| (order.job_id, order.after) != (report.job_id, report.after)) {
+            return;
+        }
+        let before = Arc::clone(&self.record.job.children.of[&task_id]);
+        let is_wanted = self.wants_child(task_id);
+        let relays = if is_wanted && self.state == LeadState::Working {
+            self.relay_calls(&report)
+        } else {
+            Vec::new()
+        };
+        let node = report.node.clone().unwrap_or_else(|| before.node.clone());
+        let Some(stop) = report.stop.take() else {
+            if node != before.node {
+                let child = Arc::new(Child {
+                    node,
+                    ..Child::clone(&before)
+                });
+                self.record.emit(JobEvent::ChildChanged { task_id, child });
+            }
+            self.children
+                .links
+                .entry(task_id)
+                .and_modify(|link| link.1 = Some(report));
+            return;
+        };
+        self.children.links.remove(&task_id);
+        let phase = match stop {
+            ChildStop::Waits => ChildPhase::Paused(relays),
+            ChildStop::Paused(_) | ChildStop::Exhausted(_) => ChildPhase::Paused(Vec::new()),
+            ChildStop::Succeeded { .. } | ChildStop::Failed(..) => ChildPhase::Ended,
+        };
+        let cost = report.usage.spent.minus(before.usage.spent);
+        if cost.steps > 0 || phase == ChildPhase::Ended {
+            self.children.needs.remove(&task_id);
+        }
+        if phase == ChildPhase::Ended {
+            self.end_relays(task_id, |_| true);
+        }
+        let child = Arc::new(Child {
+            job_id: before.job_id,
+            phase,
+            seq: report.seq,
+            node,
+            usage: report.usage,
+        });
+        self.record.emit(JobEvent::ChildChanged { task_id, child });
+        match (stop, &before.phase) {
+            _ if !is_wanted => {}
+            (ChildStop::Succeeded { output, work }, _) => {
+                self.adopt_work(task_id, work);
+                self.succeed(task_id, output);
+            }
+            (ChildStop::Failed(reason, detail), _) => self.fail(task_id, reason, detail),
+            (ChildStop::Exhausted(lacking), ChildPhase::Running(grant)) if lacking != Dimension::Wall => {
+                let need = self.children.needs.entry(task_id).or_default();
+                *need = Amount::from_fn(|dimension| {
+                    if dimension == lacking {
+                        grant.minus(cost).get(lacking) + 1
+                    } else {
+                        need.get(dimension)
+                    }
+                });
+            }
+            (ChildStop::Paused(Some(pause)), _) => self.close(pause),
+            _ => {}
+        }
+        self.park(task_id);
+        self.wake(task_id);
+    }
+
+    /// Records a child's result as its task's own artifact.
+    fn adopt_work(&mut self, task_id: TaskId, work: Option<(Arc<ArtifactVersion>, Option<Review>)>) {
+        let Some((theirs, review)) = work else { return };
+        let newest = self.record.job.tasks[&task_id].versions.last();
+        let version = Arc::new(ArtifactVersion {
+            artifact_id: ArtifactId::derive(task_id, &theirs.name),
+            version: newest.map_or(0, |newest| newest.version) + 1,
+            parent: newest.map(|newest| newest.body),
+            owner: task_id,
+            trust: Trust::External,
+            ..Arc::unwrap_or_clone(theirs)
+        });
+        self.record.emit(JobEvent::ArtifactPosted {
+            task_id,
+            version: Arc::clone(&version),
+        });
+        if let Some(review) = review {
+            let review = Review {
+                artifact_id: version.artifact_id,
+                version: version.version,
+                ..review
+            };
+            self.record.emit(JobEvent::ArtifactReviewed { task_id, review });
+        }
+        self.record.hold(LeadStep::ShowVersion(version));
+    }
+}

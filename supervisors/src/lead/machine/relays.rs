@@ -1,0 +1,227 @@
+//! The calls that a child job passes to its parent, and the relay tasks that make them there.
+//!
+//! A relay task has its caller's role and makes all such calls of one run. So the policy, approvals, locks and the rule for the same
+//! write treat it as they would treat that caller.
+
+use std::sync::Arc;
+
+use anthill_actors::agent::{AgentCommand, AgentKind};
+use anthill_contracts::id::TaskId;
+use anthill_contracts::job::call::excessive_nesting;
+use anthill_contracts::job::child::RelayedCall;
+use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::plan::{NodeKind, PlanNode};
+use anthill_contracts::job::shape::Part;
+use anthill_contracts::job::task::{ReasonCode, TaskStatus};
+use anthill_contracts::job::wait::{DELEGATE, EXPAND, WaitOutcome, Wanted};
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::tool::EffectClass;
+
+use super::child_protocol::{ChildReport, RelayedAnswer};
+use super::dispatch::Pending;
+use super::messages::{Cx, LeadStep};
+use super::{Bugs, Lead};
+
+/// The time after which a child whose agents all wait for its parent pauses, and so returns its budget and its slot.
+const IDLE_MS: u64 = 1500;
+
+/// The parent's side.
+impl<B: Bugs> Lead<B> {
+    /// Gives a child's new calls to their relay tasks, and returns the relay tasks of all its open calls.
+    pub(super) fn relay_calls(&mut self, report: &ChildReport) -> Vec<TaskId> {
+        self.end_relays(report.task_id, |last| {
+            !report.open_tasks.contains(&last.caller)
+                || report
+                    .calls
+                    .iter()
+                    .any(|(call, _)| call.caller == last.caller && call.run != last.run)
+        });
+        let mut relays = Vec::new();
+        let version = self.record.job.plan_version;
+        for (call, name) in &report.calls {
+            let children = &self.record.job.children;
+            let known = children
+                .relays
+                .get(&report.task_id)
+                .and_then(|relays| relays.get(&call.caller))
+                .copied();
+            let known =
+                known.filter(|relay| children.call_of(*relay).is_some_and(|last| last.run == call.run));
+            let relay = known.unwrap_or_else(|| self.add_relay(report.task_id, name, &call.role));
+            if self
+                .record
+                .job
+                .children
+                .call_of(relay)
+                .is_none_or(|last| last.call_id != call.call_id)
+            {
+                self.record.emit(JobEvent::CallRelayed {
+                    task_id: relay,
+                    call: Arc::clone(call),
+                });
+                self.wake(relay);
+            }
+            relays.push(relay);
+        }
+        if self.record.job.plan_version != version {
+            self.advance_nodes();
+        }
+        relays
+    }
+
+    fn add_relay(&mut self, parent: TaskId, caller: &str, role: &str) -> TaskId {
+        let node = PlanNode {
+            role: Some(role.to_owned()),
+            review: false,
+            part: Some(Box::new(Part::Relay { parent })),
+            ..PlanNode::new(
+                format!("{caller}{}-calls", self.item_suffix(parent)),
+                NodeKind::Agent,
+            )
+        };
+        let name = self.add_part(node, format!("`{caller}` calls a tool from a child job"));
+        TaskId::derive(self.record.job.job_id, &name, None)
+    }
+
+    /// Ends the relay tasks of a child whose callers have ended. One whose write may have been sent settles that first.
+    pub(super) fn end_relays(&mut self, parent: TaskId, has_ended: impl Fn(&RelayedCall) -> bool) {
+        for relay in self
+            .record
+            .job
+            .children
+            .relays
+            .get(&parent)
+            .cloned()
+            .unwrap_or_default()
+            .into_values()
+        {
+            let job = &self.record.job;
+            let task = &job.tasks[&relay];
+            if task.status.is_terminal() || !job.children.call_of(relay).is_some_and(|call| has_ended(call)) {
+                continue;
+            }
+            if job.relayed_step(relay).is_some() {
+                self.dismiss(relay);
+                self.succeed(relay, None);
+            } else if let Some(node) = task.node.filter(|node| !self.is_writing(*node)) {
+                self.cancel_parts(vec![node], 0, "its caller has ended");
+            }
+        }
+    }
+
+    /// Returns the outcomes of the calls that a child waits for; without a report, of all latest calls.
+    pub(super) fn relayed_answers(&self, parent: TaskId, report: Option<&ChildReport>) -> Vec<RelayedAnswer> {
+        let job = &self.record.job;
+        let relays = job.children.relays.get(&parent).into_iter().flatten();
+        let answers = relays.filter_map(|(caller, relay)| {
+            Some(RelayedAnswer {
+                caller: *caller,
+                call_id: job.children.call_of(*relay)?.call_id,
+                output: job.relayed_step(*relay)?.answer,
+            })
+        });
+        answers
+            .filter(|answer| {
+                report.is_none_or(|report| {
+                    report
+                        .calls
+                        .iter()
+                        .any(|(call, _)| call.call_id == answer.call_id)
+                })
+            })
+            .collect()
+    }
+}
+
+/// The child's side.
+impl<B: Bugs> Lead<B> {
+    /// Passes a call to the parent job, and returns whether it was one for that.
+    pub(super) fn asks_parent(&mut self, call: &Pending<'_>) -> bool {
+        let Pending { from, intent, .. } = *call;
+        let is_own = call.tool.is_none() && [DELEGATE, EXPAND].contains(&intent.call.tool.as_str());
+        let args = &intent.call.args;
+        let has_arguments = (args.is_object() || args.is_null()) && excessive_nesting(args).is_none();
+        if !self.record.job.job_id.is_child()
+            || is_own
+            || !has_arguments
+            || from.kind != AgentKind::Worker
+            || intent.refusal.is_some()
+        {
+            return false;
+        }
+        let relayed = RelayedCall {
+            caller: from.task_id,
+            run: self.run_start(from.task_id),
+            role: self
+                .role_of(from.task_id)
+                .map(|role| role.name.clone())
+                .unwrap_or_default(),
+            call_id: intent.call_id,
+            tool: intent.call.tool.clone(),
+            args: args.as_object().cloned().unwrap_or_default(),
+            reason: intent.reason.clone(),
+            is_irreversible: call.effect() == EffectClass::Irreversible,
+            is_served: self.is_served(from.task_id),
+        };
+        self.record_wait(
+            (from.task_id, intent.call_id),
+            Wanted::Parent(Arc::new(relayed)),
+            None,
+        );
+        self.idle_since = None;
+        let order = self.order_of_wait(from.task_id);
+        self.record.hold(LeadStep::Tell(from, AgentCommand::Call(order)));
+        true
+    }
+
+    pub(super) fn on_relayed(&mut self, answers: &[RelayedAnswer]) {
+        for answer in answers {
+            let job = &self.record.job;
+            let wait = job.waits.of(answer.caller, &job.tasks);
+            if wait.is_some_and(|state| state.wait.call_id == answer.call_id && state.outcome.is_none()) {
+                self.idle_since = None;
+                self.end_wait(
+                    answer.caller,
+                    WaitOutcome {
+                        is_granted: true,
+                        body: Some(answer.output),
+                        ..WaitOutcome::default()
+                    },
+                );
+            }
+        }
+    }
+
+    /// Pauses a child that has had nothing to do for a while. One with a deadline keeps its lead, which has the timer.
+    pub(super) fn pause_for_parent(&mut self, cx: Cx) {
+        let due = Timestamp(self.idle_since.get_or_insert(cx.now).0 + IDLE_MS);
+        if cx.now < due {
+            self.arm_expiry(due);
+        } else if self.waits_due.is_none() && !self.standing().is_complete() {
+            self.pause(
+                ReasonCode::Unanswered,
+                "its agents wait for calls that the parent job makes".to_owned(),
+            );
+            self.finish_closing(cx);
+        }
+    }
+
+    /// Ends a child as its first task has ended.
+    pub(super) fn finish_child(&mut self, cx: Cx) {
+        let task = &self.record.job.tasks[0];
+        let wall_ms = cx.run_ms;
+        let event = match task.status {
+            TaskStatus::Succeeded => JobEvent::JobSucceeded {
+                output: task.output,
+                wall_ms,
+            },
+            _ => JobEvent::JobFailed {
+                reason: task.reason.unwrap_or(ReasonCode::Defect),
+                detail: task.detail.as_deref().unwrap_or_default().to_owned(),
+                wall_ms,
+            },
+        };
+        self.record.emit(event);
+        self.end();
+    }
+}

@@ -1,0 +1,50 @@
+//! Passing a lead's orders to the links of its child jobs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::JobId;
+use anthill_otp::mailbox::Mail;
+use tokio::sync::watch;
+
+use super::{LeadMessage, LeadShell, happened};
+use crate::lead::child_link::ChildLink;
+use crate::lead::machine::ChildOrder;
+
+/// The link of each run, by its child and the frame before it.
+pub(super) type OrderSenders = BTreeMap<(JobId, u64), watch::Sender<Arc<ChildOrder>>>;
+
+impl LeadShell {
+    pub(super) fn order_child(&mut self, order: Arc<ChildOrder>) {
+        let run = (order.job_id, order.after);
+        if let Some(link) = self.children.get(&run) {
+            return drop(link.send_replace(order));
+        }
+        let (link, orders) = watch::channel(order);
+        self.children.retain(|_, link| !link.is_closed());
+        self.children.insert(run, link);
+        let services = self.arguments.services.clone();
+        let job_progress = self.arguments.job_progress.clone();
+        let lead = self.myself.clone();
+        let progress = move |input| {
+            // A parent whose children work is not stalled.
+            job_progress.durable(0);
+            drop(lead.send_message(Mail::own(happened(input))));
+        };
+        self.spawn(async move {
+            match ChildLink::new(&*services.store, services.child_host.get(), orders)
+                .follow(&*services.clock, progress)
+                .await
+            {
+                Ok(input) => happened(input),
+                Err(UserError { code, message }) => LeadMessage::Broken {
+                    problem: Box::new(UserError::new(
+                        code,
+                        format!("cannot run the child job {}: {message}", run.0),
+                    )),
+                },
+            }
+        });
+    }
+}

@@ -1,0 +1,203 @@
+//! Child jobs, and the supervision of subtasks.
+
+use super::blackboard::{append, log, part};
+use super::context::with_send;
+use super::teams::{approve_first, parts, team_of};
+use super::*;
+
+const SPREAD: &str = "spread: true";
+
+fn command(team: &Team, line: &str) -> Finished {
+    team.place
+        .run(line.split(' ').chain(["--config", "anthill.toml"]))
+}
+
+fn child(team: &Team, node: &str) -> String {
+    team.task(node)["child"]["job_id"]
+        .as_str()
+        .expect("a child")
+        .to_owned()
+}
+
+/// Returns a team whose children each send these amounts.
+fn senders(children: usize, amounts: &'static [u32], decision: &str) -> Team {
+    let sends: Vec<_> = amounts
+        .iter()
+        .map(|amount| ("send", json!({ "amount": amount })))
+        .collect();
+    let team = team_of(parts(children), move |call| script(call, &sends));
+    with_send(&team, "echo sent");
+    team.place.write(
+        "operator.toml",
+        format!(
+            "[[rules]]\nname = \"a\"\ntools = [\"send\"]\nroles = [\"helper\"]\ndecision = \"{decision}\"\n"
+        ),
+    );
+    team.role("helper", "send", SPREAD);
+    team
+}
+
+#[test]
+fn a_tree_costs_what_one_job_would_and_is_listed_and_collected_as_one() {
+    let [one, tree] = ["", SPREAD].map(|spread| {
+        let team = team_of(parts(3), |call| script(call, &[append("log", &part(call))]));
+        team.role("helper", "append_artifact", spread).result();
+        team
+    });
+    for dimension in ["steps", "tool_calls", "agents"] {
+        assert_eq!(
+            tree.show()["job"]["spent"][dimension],
+            one.show()["job"]["spent"][dimension],
+            "{dimension}"
+        );
+    }
+    let child = child(&tree, "solver-sub2");
+    assert!(!command(&tree, "job list").ok().contains(&child));
+    assert!(
+        command(&tree, "job transcript job solver-sub2")
+            .ok()
+            .contains("part-1")
+    );
+    assert!(
+        command(&tree, &format!("job compensate {child}"))
+            .stderr()
+            .contains("is a child job")
+    );
+    assert_eq!(
+        command(&tree, "job verdict job good --json").json()["changed"],
+        command(&one, "job verdict job good --json").json()["changed"]
+    );
+    command(&tree, "gc").ok();
+    command(&tree, &format!("job show {child}")).ok();
+    tree.place.write("anthill.toml", "[serve.keep]\njobs = \"1ms\"");
+    assert_eq!(command(&tree, "gc --json").json()["jobs"], 4);
+}
+
+#[test]
+fn a_childs_writes_follow_the_rules_of_its_parent() {
+    for (children, amounts, decision, sent) in [
+        (1, &[1, 1, 2, 1][..], "allow", 3),
+        (3, &[1], "allow", 1),
+        (1, &[1], "deny", 0),
+    ] {
+        let team = senders(children, amounts, decision);
+        team.result();
+        assert_eq!(team.events("effect_prepared").len(), sent, "{amounts:?}");
+    }
+    let draft = senders(1, &[1], "allow");
+    assert!(draft.job("draft = true").result().contains("draft"));
+    assert!(draft.events("effect_prepared").is_empty());
+}
+
+#[test]
+fn an_approval_pauses_the_parent_and_a_fork_replays_the_tree() {
+    let team = senders(1, &[1], "ask");
+    team.run();
+    assert_eq!(team.show()["job"]["reason"], "awaiting_approval");
+    approve_first(&team, &[]).ok();
+    assert_eq!(team.show()["job"]["status"], "succeeded");
+    assert_eq!(
+        (team.events("effect_prepared").len(), team.model.calls().len()),
+        (1, 4)
+    );
+    command(&team, "job fork job").ok();
+    assert_eq!(team.model.calls().len(), 4);
+}
+
+#[test]
+fn cancelling_a_paused_parent_ends_its_children() {
+    let team = senders(2, &[1], "ask");
+    team.run();
+    command(&team, "job cancel job");
+    for node in ["solver-sub1", "solver-sub2"] {
+        assert_eq!(
+            command(&team, &format!("job show {} --json", child(&team, node))).json()["job"]["status"],
+            "cancelled"
+        );
+    }
+    assert!(team.events("effect_prepared").is_empty());
+}
+
+#[test]
+fn children_share_the_budget_to_its_end_and_resume_with_more() {
+    let team = team_of(parts(3), |call| {
+        script(call, &["a", "b", "c"].map(|text| append("log", text)))
+    });
+    team.role("helper", "append_artifact", SPREAD)
+        .job("budget.steps = 14")
+        .run();
+    let job = &team.show()["job"];
+    assert_eq!(
+        (&job["status"], &job["spent"]["steps"]),
+        (&json!("paused"), &json!(14))
+    );
+    command(&team, "job resume job --budget steps=26").ok();
+    assert_eq!((log(&team).lines().count(), team.model.calls().len()), (9, 14));
+}
+
+#[test]
+fn the_items_of_a_map_run_as_children_that_survive_a_crash() {
+    let gate = Gate::default();
+    let closed = gate.clone();
+    let team = Team::new(move |call| {
+        if !call.tool_outcomes().is_empty() {
+            closed.pass();
+        }
+        if is(call, "reader") {
+            call.says(call.user().matches("Appended").count().to_string())
+        } else {
+            script(call, &[append("log", &part(call))])
+        }
+    });
+    team.role("helper", "append_artifact", "input: item, spread: true")
+        .role("reader", "", "input: outputs");
+    team.plan(r#"{ id = "each", kind = "map", role = "helper", items = ["part-0", "part-1"] }, { id = "all", kind = "reduce", role = "reader", deps = ["each"] }"#, "");
+    assert_eq!(
+        team.result_after_kill(&gate, |team| team.model.calls().len() == 4),
+        "2"
+    );
+    assert_eq!(log(&team).lines().count(), 2);
+    assert_eq!(team.task("each")["child"]["phase"], "ended");
+}
+
+#[test]
+fn a_failed_subtask_restarts_without_repeating_and_a_required_one_stops_its_siblings() {
+    for spread in ["", SPREAD] {
+        let gate = Gate::default();
+        let closed = gate.clone();
+        let team = team_of(parts(2), move |call| {
+            if part(call) == "part-1" {
+                closed.pass();
+            }
+            script(call, &[append("log", &part(call))])
+        });
+        team.role(
+            "helper",
+            "append_artifact",
+            &format!("{CHECKED}, rounds: 0, restarts: 2, required: true, {spread}"),
+        );
+        let failed = team.run();
+        gate.open();
+        assert!(
+            failed.stderr().contains("it requires `solver-sub1`"),
+            "{}",
+            failed.stderr()
+        );
+        assert_eq!(
+            (team.events("task_reopened").len(), log(&team).trim()),
+            (2, "part-0")
+        );
+        assert_eq!(team.task("solver-sub2")["status"], "skipped");
+    }
+}
+
+#[test]
+fn a_role_that_cannot_run_in_a_child_is_rejected() {
+    let team = team_of(parts(1), |call| call.says("unused"));
+    assert!(
+        team.role("helper", "claim", SPREAD)
+            .run()
+            .stderr()
+            .contains("`helper` has the tool `claim`")
+    );
+}
