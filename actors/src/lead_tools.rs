@@ -77,7 +77,7 @@ pub enum LeadCall {
     /// Adds an entry to an artifact.
     AppendArtifact {
         name: Name,
-        text: String,
+        text: Value,
         list: Option<String>,
     },
     /// Replaces a passage of an artifact's newest version.

@@ -76,8 +76,8 @@ impl JobWorkspace {
 
     /// Returns a task's copy as its journal describes it.
     pub(crate) async fn open(&self, copy: &TaskCopy) -> Result<Arc<dyn Workspace>, AgentFailure> {
-        let mut changes = self.merges().await?;
-        if changes.len() < copy.merges as usize {
+        let mut changes = self.merges(copy).await?;
+        if changes.len() < copy.merges as usize && copy.upstream.is_none() {
             return Err(AgentFailure::defect(
                 "the blackboard lacks a version of the workspace",
             ));
@@ -98,11 +98,11 @@ impl JobWorkspace {
     pub(crate) async fn merge(&self, copy: &TaskCopy) -> Result<Merge, AgentFailure> {
         let origin = self
             .open(&TaskCopy {
-                merges: copy.merges,
                 edits: Vec::new(),
+                ..copy.clone()
             })
             .await?;
-        let merges = self.merges().await?;
+        let merges = self.merges(copy).await?;
         let mut others = self
             .blobs(merges.get(copy.merges as usize..).unwrap_or_default())
             .await?;
@@ -130,13 +130,20 @@ count => Some(Violation {
     }
 
     /// Returns the merged changes. The blackboard shows a version only once it is durable.
-    async fn merges(&self) -> Result<Vec<Digest>, AgentFailure> {
+    async fn merges(&self, copy: &TaskCopy) -> Result<Vec<Digest>, AgentFailure> {
         let history = self
             .blackboard
             .history(ArtifactId::derive(WorkspaceState::owner(self.job_id), CHANGES))
             .await;
         let history = history.map_err(|error| AgentFailure::defect(error.to_string()))?;
-        Ok(history.iter().map(|version| version.body).collect())
+        let mut changes: Vec<Digest> = history.iter().map(|version| version.body).collect();
+        let above: Vec<_> =
+            std::iter::successors(copy.upstream.as_deref(), |copy| copy.upstream.as_deref()).collect();
+        for parent in above.into_iter().rev() {
+            changes.truncate(parent.merges as usize);
+            changes.extend(&parent.edits);
+        }
+        Ok(changes)
     }
 
     async fn blobs(&self, digests: &[Digest]) -> Result<Vec<Blob>, AgentFailure> {

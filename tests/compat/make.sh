@@ -325,6 +325,24 @@ effects_data() {
     expect 3 anthill run effects.toml --policy shop.toml </dev/null
 }
 
+# Leaves a team whose child job has appended to a shared artifact.
+team_data() {
+    mkdir team
+    printf -- '---\nanthill: {delegates: [clerk]}\n---\nLead.\n' >team/lead.md
+    printf -- '---\ntools: [append_artifact]\nanthill: {spread: true}\n---\nNote.\n' >team/clerk.md
+    cat >team.toml <<'EOF'
+[[rules]]
+when = { prompt = "Lead.", after_tool = false }
+tool_calls = [{ tool = "delegate", args = { task = "One." } }, { tool = "delegate", args = { task = "Two." } }]
+[[rules]]
+when = { after_tool = false }
+tool_calls = [{ tool = "append_artifact", args = { name = "log", text = "Noted." } }]
+[[rules]]
+text = "Done."
+EOF
+    expect 0 anthill run team --goal "Take notes." --model scripted/team.toml
+}
+
 # Leaves a job whose workspace has been edited and merged, and whose patch is made.
 workspace_data() {
     printf -- '---\ndescription: Edits.\ntools: Write\n---\nWrite a file.\n' >editor.md
@@ -394,6 +412,7 @@ fi
 anthill knowledge export knowledge.export >/dev/null
 if anthill help effect >/dev/null 2>&1; then effects_data; fi
 if anthill help run | grep -q -e --workspace; then workspace_data; fi
+if anthill schema role 2>/dev/null | grep -q '"spread"'; then team_data; fi
 
 extras=
 if anthill help serve >/dev/null 2>&1; then

@@ -481,7 +481,9 @@ impl Sim {
                 let body = Some(Blob::new(b"what there is".to_vec())).filter(|_| !self.dice.one_in(4));
                 self.input_after(no, delay_ms, LeadInput::PartialReady { body });
             }
-            LeadStep::MakePatch { .. } => unreachable!("no simulated job has a workspace"),
+            LeadStep::Child(_) | LeadStep::MakePatch { .. } => {
+                unreachable!("no simulated job has a child or a workspace")
+            }
             LeadStep::End => return self.on_end(no),
         }
         Ok(())

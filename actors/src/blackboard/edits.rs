@@ -45,8 +45,16 @@ impl ArtifactText<'_> {
         )
     }
 
+    /// Returns a sentence with its schema, if it has one.
+    pub fn contract(&self) -> String {
+        self.schema
+            .map(|schema| format!(" It is JSON with this schema: {:.4000}", schema.to_string()))
+            .unwrap_or_default()
+    }
+
     /// Returns the text with one more line, or with one more entry in a list.
-    pub fn appended(&self, entry: &str, list: Option<&str>) -> Result<String, String> {
+    pub fn appended(&self, entry: &Value, list: Option<&str>) -> Result<String, String> {
+        let entry = &*entry.as_str().map_or_else(|| entry.to_string(), str::to_owned);
         if entry.trim().is_empty() {
             return Err("invalid `text`: it is empty".to_owned());
         }
@@ -75,7 +83,7 @@ impl ArtifactText<'_> {
         };
         let with = |mut document: Value, entry: Value| {
             let list = document.pointer_mut(&pointer).and_then(Value::as_array_mut);
-            list.ok_or("invalid `list`: expected the field of a list in this JSON artifact")?
+            list.ok_or_else(|| format!("invalid `list`: expected the field of a list.{}", self.contract()))?
                 .push(entry);
             self.checked(String::from_utf8_lossy(&body_of(&document)).into_owned())
         };
@@ -83,7 +91,9 @@ impl ArtifactText<'_> {
         match serde_json::from_str(entry) {
             Ok(value) => with(document.clone(), value)
                 .or_else(|problem| with(document.take(), entry.into()).or(Err(problem))),
-            Err(_) => with(document, entry.into()),
+            Err(error) => with(document, entry.into()).map_err(|problem| {
+                format!("{problem} `text` was taken as a string, because it is not JSON: {error}")
+            }),
         }
     }
 
@@ -110,8 +120,9 @@ impl ArtifactText<'_> {
         let violations = Contract::lazy(self.name, Arc::clone(schema)).violations(&parsed(&text)?);
         match violations.first() {
             Some(violation) => Err(format!(
-                "nothing was changed: the result would break the artifact's contract: {}",
-                violation.detail
+                "nothing was changed: the result would break the artifact's contract: {}.{}",
+                violation.detail,
+                self.contract()
             )),
             None => Ok(text),
         }

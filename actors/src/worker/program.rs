@@ -12,6 +12,7 @@ use anthill_contracts::job::protocol::{Answer, Begin, BeginLimits, BeginTask, Be
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::step::StepKind;
 use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::job::wait::SUBTASK_HEADING;
 use anthill_contracts::ports::gateway::CALL_BUNDLE;
 use anthill_contracts::ports::native::Material;
 use anthill_contracts::ports::program::{
@@ -180,6 +181,11 @@ pub(crate) fn begin_task((spec, node): (&JobSpec, &PlanNode), role: &ReadyRole) 
         role: role.name.clone(),
         goal: spec.goal.clone(),
         instructions: node.instructions.clone(),
+        subtask: node
+            .instructions
+            .as_ref()
+            .and_then(|text| text.strip_prefix(SUBTASK_HEADING))
+            .map(str::to_owned),
         params: spec.all_params(),
         round: 0,
     }

@@ -1,6 +1,6 @@
 //! A job's tasks in the order of who delegated to whom, with those of its child jobs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -57,7 +57,14 @@ impl TeamMember {
         Ok(members)
     }
 
-    fn ordered(job_id: JobId, plan: &Plan, tasks: Vec<TaskRow>) -> Vec<Self> {
+    fn ordered(job_id: JobId, plan: &Plan, mut tasks: Vec<TaskRow>) -> Vec<Self> {
+        // A relay task is of interest only while it may wait for something.
+        let relays: BTreeSet<&String> = plan
+            .iter()
+            .filter(|node| node.is_relay())
+            .map(|node| &node.id)
+            .collect();
+        tasks.retain(|task| !task.status.is_terminal() || !relays.contains(&task.node));
         let parents: BTreeMap<&str, TaskId> = plan
             .iter()
             .filter_map(|node| Some((node.id.as_str(), node.parent()?)))

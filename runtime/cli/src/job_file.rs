@@ -206,6 +206,18 @@ fn of_team(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
     spec.work.steps_per_task_max = TEAM_STEPS_PER_TASK;
     let roles = bundles::of_job(&spec)?;
     let bundle = roles.bundle();
+    let changes_artifacts = bundle.roles.values().any(|role| role.changes_artifacts());
+    if changes_artifacts
+        && bundle.contracts.is_empty()
+        && path.join("contracts").is_dir()
+        && !path.join("bundle.toml").exists()
+    {
+        let message = format!(
+            "`{shown}/contracts` would be ignored: add `{shown}/bundle.toml` with the line `name = \"{}\"`",
+            spec.name
+        );
+        return Err(UserError::new(&codes::USAGE, message));
+    }
     if !bundle.plans.contains_key(bundle.usual_plan(0)) {
         let message = format!(
             "`{shown}` has no single lead: exactly one role must list others in `anthill: {{delegates: [..]}}` without being listed itself; `anthill bundle check {shown}` lists ignored keys and files"

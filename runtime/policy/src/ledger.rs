@@ -118,6 +118,11 @@ impl Ledger {
         self.job.set_limits(raised);
     }
 
+    /// Returns the job's limits.
+    pub fn limits(&self) -> Limits {
+        *self.job.limits()
+    }
+
     /// Replaces the job's limits, also with lower ones.
     pub fn replace_limits(&mut self, limits: Limits) {
         self.job.set_limits(limits);

@@ -167,6 +167,7 @@ impl JobFold {
     /// The job's row, once it was submitted.
     pub fn job(&self) -> Option<JobRow> {
         let (state, spec) = (&self.state, self.state.spec.as_ref()?);
+        let (tasks, tasks_succeeded) = state.task_counts();
         Some(JobRow {
             job_id: state.job_id,
             name: spec.name.clone(),
@@ -179,8 +180,8 @@ impl JobFold {
             updated_at: self.updated_at,
             seq: self.seq,
             epoch: self.epoch,
-            tasks: (state.tasks.len() - state.skipped()) as u64,
-            tasks_succeeded: state.succeeded as u64,
+            tasks,
+            tasks_succeeded,
             tasks_reused: state.reused as u64,
             spent: state.spent,
             saved: state.saved,

@@ -1,15 +1,17 @@
 //! A job's state with its budget: what the lead decides by, and makes again from the journal when it resumes.
 
+use std::collections::BTreeSet;
 use std::ops::Deref;
 
 use anthill_actors::step_agent::MORE_TIME;
 use anthill_contracts::id::{JobId, TaskId};
-use anthill_contracts::job::budget::{Amount, Dimension, Limits, Millis};
+use anthill_contracts::job::budget::{Amount, Dimension, Limits};
 use anthill_contracts::job::child::ChildPhase;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::state::JobState;
 use anthill_contracts::job::step::TASK_AT_STEP_LIMIT;
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
+use anthill_contracts::job::wait::Wanted;
 use anthill_policy::ledger::Ledger;
 use serde::{Deserialize, Serialize};
 
@@ -28,6 +30,12 @@ pub struct BudgetedJob {
     /// The number of its pauses at the time limit of a worker.
     #[serde(default)]
     pub(super) time_pauses: u32,
+    /// In a child job: the cost of the calls that its parent has made and paid for. They count only against the limits of their tasks.
+    #[serde(default)]
+    pub(super) relayed: Amount,
+    /// The tools of those calls.
+    #[serde(default)]
+    pub(super) relayed_tools: BTreeSet<String>,
 }
 
 impl Deref for BudgetedJob {
@@ -39,6 +47,12 @@ impl Deref for BudgetedJob {
 }
 
 impl BudgetedJob {
+    fn allow(&mut self, limits: Limits, more: Amount) {
+        self.ledger.replace_limits(Limits::from_fn(|dimension| {
+            Some(limits.get(dimension)?.saturating_add(more.get(dimension)))
+        }));
+    }
+
     /// A job of which nothing is known yet.
     pub fn new(job_id: JobId) -> Self {
         Self {
@@ -47,6 +61,8 @@ impl BudgetedJob {
             raised_steps: 0,
             has_paused_over_steps: false,
             time_pauses: 0,
+            relayed: Amount::ZERO,
+            relayed_tools: BTreeSet::new(),
         }
     }
 
@@ -62,6 +78,14 @@ impl BudgetedJob {
                     .settle(step_id, self.children.uncharged(*task_id, child));
             }
         }
+        if let JobEvent::StepRecorded { task_id, step } = event
+            && let Some(state) = self.state.waits.of(*task_id, &self.state.tasks)
+            && let Wanted::Parent(call) = &state.wait.wanted
+        {
+            self.relayed_tools.insert(call.tool.clone());
+            self.relayed = self.relayed.plus(step.cost);
+            self.allow(self.ledger.limits(), step.cost);
+        }
         self.state.apply(event);
         if let JobEvent::JobPaused { reason, detail, .. } = event
             && *reason != ReasonCode::Interrupted
@@ -72,10 +96,13 @@ impl BudgetedJob {
         match event {
             JobEvent::JobSubmitted { spec } => self.ledger = Ledger::new(spec.budget),
             JobEvent::BudgetToppedUp { limits } if self.job_id.is_child() => {
-                let wall = limits
-                    .wall
-                    .map(|of_run| Millis(of_run.0.saturating_add(self.spent.wall_ms)));
-                self.ledger.replace_limits(Limits { wall, ..*limits });
+                self.allow(
+                    *limits,
+                    Amount {
+                        wall_ms: self.spent.wall_ms,
+                        ..self.relayed
+                    },
+                );
             }
             JobEvent::BudgetToppedUp { limits } => self.top_up(*limits),
             JobEvent::BudgetReserved {

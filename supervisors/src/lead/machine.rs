@@ -157,6 +157,8 @@ pub struct Lead<B = NoBugs> {
     /// The body of the node's output that a tool has changed last.
     newest_body: Option<Blob>,
     children: ChildLinks,
+    /// The tasks whose copy of the workspace a subtask has changed since their agent opened it.
+    stale_copies: BTreeSet<TaskId>,
     /// In a child job: since when all its agents wait for the parent.
     idle_since: Option<Timestamp>,
     /// What is under way.
@@ -225,6 +227,7 @@ impl<B: Bugs> Lead<B> {
             is_patch_asked: false,
             routed: BTreeMap::new(),
             newest_body: None,
+            stale_copies: BTreeSet::new(),
             children: ChildLinks::default(),
             idle_since: None,
             phases: Phases::default(),
@@ -516,6 +519,10 @@ impl<B: Bugs> Lead<B> {
             JobRequest::Call(answer) => self.on_call_answer(&answer).map(|()| false),
             JobRequest::Relayed(answers) => {
                 self.on_relayed(&answers);
+                Ok(false)
+            }
+            JobRequest::PauseWithParent => {
+                self.close(Closing::Held(Box::new(child_protocol::parent_pauses())));
                 Ok(false)
             }
             JobRequest::TopUp(limits) => {

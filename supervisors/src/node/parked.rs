@@ -117,7 +117,7 @@ pub(super) async fn note(
             events.push(event);
             blobs.extend(blob);
         }
-        JobRequest::Compensate { .. } | JobRequest::Relayed(_) => {
+        JobRequest::Compensate { .. } | JobRequest::Relayed(_) | JobRequest::PauseWithParent => {
             return Err(UserError::new(&codes::DEFECT, "this request needs a lead"));
         }
     }

@@ -328,7 +328,9 @@ fn team_events(task_id: TaskId) -> [JobEvent; 3] {
         tool: "send".to_owned(),
         args: [("to".to_owned(), "all".into())].into_iter().collect(),
         reason: "it is due".to_owned(),
-        is_irreversible: true,
+        effect: EffectClass::Irreversible,
+        above: vec![(task_id, 0)],
+        until: None,
         is_served: false,
     });
     [
@@ -361,6 +363,7 @@ fn shape_events(task_id: TaskId) -> [JobEvent; 4] {
         why: "attempt 1 was the first valid one".to_owned(),
     });
     let wait = Box::new(Wait {
+        request: None,
         task_id,
         call_id: call(task_id, 0).call_id,
         wanted: Wanted::Lock {

@@ -15,13 +15,14 @@ use super::data::assert_includes;
 use super::fixture::{job_id, listed, unpack};
 
 /// The fixtures for which `make.sh` ran `open_work`.
-const WITH_OPEN_WORK: [&str; 6] = [
+const WITH_OPEN_WORK: [&str; 7] = [
     "643af24e",
     "journal-12",
     "journal-13",
     "journal-14",
     "journal-15",
     "journal-16",
+    "journal-17",
 ];
 
 /// No lesson is withheld at random.
@@ -236,6 +237,26 @@ fn complete_rollout(served: &Served) {
     );
 }
 
+/// Fixtures from journal 17 on have a team with child jobs and a shared artifact.
+fn read_shared_artifact(served: &Served) {
+    if served.admin(("GET", "/v1/jobs?bundle=team"), None).json()["rows"]
+        .get(0)
+        .is_some()
+    {
+        assert_eq!(
+            served.place.run(["artifact", "show", "team", "log"]).ok().trim(),
+            "Noted.\nNoted."
+        );
+        assert!(
+            served
+                .place
+                .run(["job", "transcript", "team", "lead-sub2"])
+                .ok()
+                .contains("Two.")
+        );
+    }
+}
+
 /// Fixtures from journal 16 on have a request that quotes the result of a step.
 fn read_quoted_result(served: &Served) {
     let get = |path: &str| served.admin(("GET", path), None).json();
@@ -275,6 +296,7 @@ fn continue_open_work(served: &Served) {
     complete_rollout(served);
     read_last_call(served);
     read_quoted_result(served);
+    read_shared_artifact(served);
     run(served, "audit verify");
 }
 

@@ -169,7 +169,7 @@ fn subtasks_edit_their_parents_files_and_it_sees_the_result() {
             call,
             &[(
                 "edit_file",
-                json!({ "path": "new.txt", "old": part(call), "new": "done" }),
+                json!({ "path": "new.txt", "old_string": part(call), "new_string": "done" }),
             )],
         ),
         0 => ask(
@@ -196,10 +196,96 @@ fn subtasks_edit_their_parents_files_and_it_sees_the_result() {
     assert_eq!(result.matches("done").count(), 2, "{result}");
     assert_eq!(
         team.place
-            .run(["artifact", "show", "job", "patch"])
+            .run(["artifact", "show", "job", "workspace.patch"])
             .ok()
             .matches("+done")
             .count(),
         2
     );
+}
+
+#[test]
+fn the_edits_of_a_failed_subtask_and_of_those_below_it_are_discarded() {
+    let write = |path: &str| ("write_file", json!({ "path": path, "content": "half" }));
+    let team = team_of(parts(1), move |call| {
+        if is(call, "helper") {
+            script(call, &[write("a"), ("delegate", json!({ "task": "more" }))])
+        } else {
+            script(call, &[write("b")])
+        }
+    });
+    team.place.write("project/old.txt", "old\n");
+    team.role(
+        "helper",
+        "write_file",
+        &format!("delegates: [clerk], {CHECKED}, rounds: 0"),
+    )
+    .role("clerk", "write_file", "");
+    assert!(
+        team.job("workspace = true\ninputs = [{ path = \"project\" }]")
+            .result()
+            .contains("did not succeed")
+    );
+    assert!(
+        !team
+            .place
+            .run(["artifact", "show", "job", "workspace.patch"])
+            .ok()
+            .contains("half")
+    );
+    assert_eq!(team.show()["job"]["trouble"]["failed_tasks"], 1);
+}
+
+#[test]
+fn each_change_from_before_a_restart_answers_one_call() {
+    for spread in ["", "spread: true"] {
+        let runs = AtomicUsize::new(0);
+        let team = team_of(parts(1), move |call| {
+            if is(call, "voter") {
+                return script(call, &[append("log", "yes")]);
+            }
+            let is_first = is(call, "clerk") && call.tool_outcomes().is_empty();
+            delegating(
+                call,
+                &parts(
+                    1 + if is_first {
+                        runs.fetch_add(1, Ordering::SeqCst)
+                    } else {
+                        0
+                    },
+                ),
+            )
+        });
+        team.role("helper", "", &format!("delegates: [clerk], {spread}"))
+            .role(
+                "clerk",
+                "",
+                &format!("delegates: [voter], {CHECKED}, rounds: 0, restarts: 2"),
+            )
+            .role("voter", TOOLS, "")
+            .result();
+        assert_eq!(log(&team).trim(), "yes\nyes\nyes");
+    }
+}
+
+#[test]
+fn a_program_that_repeats_its_delegations_in_another_order_starts_each_once() {
+    let team = team_of(Vec::new(), |call| call.says("done"));
+    team.place.write("programs/lead", r#"read -r line
+for part in $(seq 5 | shuf); do echo '{"tool":{"name":"delegate","args":{"task":"part-'$part'"}}}'; read -r line; done
+echo '{"finish":"done"}'
+"#);
+    team.place.write(
+        "programs/echo",
+        r#"read -r line; case "$line" in *'"subtask":"part-'*) echo '{"finish":"ok"}';; esac"#,
+    );
+    team.role(
+        "solver",
+        "",
+        "delegates: [helper], run: {program: [sh, programs/lead]}",
+    )
+    .role("helper", "", "run: {program: [sh, programs/echo]}")
+    .result();
+    let job = &team.show()["job"];
+    assert_eq!((&job["tasks"], &job["tasks_succeeded"]), (&json!(6), &json!(6)));
 }

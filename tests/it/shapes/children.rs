@@ -30,7 +30,7 @@ fn senders(children: usize, amounts: &'static [u32], decision: &str) -> Team {
     team.place.write(
         "operator.toml",
         format!(
-            "[[rules]]\nname = \"a\"\ntools = [\"send\"]\nroles = [\"helper\"]\ndecision = \"{decision}\"\n"
+            "[[rules]]\nname = \"a\"\ntools = [\"send\"]\nwhen = \"role == 'helper'\"\ndecision = \"{decision}\"\n"
         ),
     );
     team.role("helper", "send", SPREAD);
@@ -51,6 +51,7 @@ fn a_tree_costs_what_one_job_would_and_is_listed_and_collected_as_one() {
             "{dimension}"
         );
     }
+    assert_eq!(tree.show()["job"]["tasks"], 4);
     let child = child(&tree, "solver-sub2");
     assert!(!command(&tree, "job list").ok().contains(&child));
     assert!(
@@ -108,6 +109,11 @@ fn an_approval_pauses_the_parent_and_a_fork_replays_the_tree() {
 fn cancelling_a_paused_parent_ends_its_children() {
     let team = senders(2, &[1], "ask");
     team.run();
+    assert!(
+        command(&team, &format!("job cancel {}", child(&team, "solver-sub1")))
+            .stderr()
+            .contains("is a child job")
+    );
     command(&team, "job cancel job");
     for node in ["solver-sub1", "solver-sub2"] {
         assert_eq!(
@@ -200,4 +206,59 @@ fn a_role_that_cannot_run_in_a_child_is_rejected() {
             .stderr()
             .contains("`helper` has the tool `claim`")
     );
+}
+
+#[test]
+fn a_write_is_new_after_one_by_a_subtask_in_the_same_child() {
+    let send = |amount: u32| ("send", json!({ "amount": amount }));
+    let team = team_of(parts(1), move |call| {
+        if is(call, "helper") {
+            script(call, &[send(1), ("delegate", json!({ "task": "more" })), send(1)])
+        } else {
+            script(call, &[send(2)])
+        }
+    });
+    with_send(&team, "echo sent");
+    team.role("helper", "send", "delegates: [clerk], spread: true")
+        .role("clerk", "send", "")
+        .result();
+    assert_eq!(team.events("effect_prepared").len(), 3);
+}
+
+#[test]
+fn a_childs_writes_count_against_the_budget_of_its_node() {
+    let team = senders(1, &[1, 2, 3, 4, 5], "allow");
+    team.role("helper", "send", "input: item, spread: true")
+        .role("reader", "", "input: outputs");
+    team.plan(
+        r#"{ id = "each", kind = "map", role = "helper", items = ["a"], budget = { tool_calls = 3 } }, { id = "all", kind = "reduce", role = "reader", deps = ["each"] }"#,
+        "",
+    )
+    .run();
+    assert_eq!(team.events("effect_prepared").len(), 3);
+}
+
+#[test]
+fn a_write_that_is_approved_after_its_callers_deadline_is_not_sent() {
+    let team = team_of(parts(1), |call| {
+        script(
+            call,
+            &[if is(call, "helper") {
+                ("delegate", json!({ "task": "more", "wait_seconds": 6 }))
+            } else {
+                ("send", json!({}))
+            }],
+        )
+    });
+    with_send(&team, "echo sent");
+    team.place.write("operator.toml", "");
+    team.role("helper", "", "delegates: [clerk], spread: true")
+        .role("clerk", "send", "");
+    // On a slow machine, the deadline passes before the job pauses.
+    if team.run().exit() != Some(0) {
+        anthill_kit::wait::pause(std::time::Duration::from_secs(6));
+        approve_first(&team, &[]);
+    }
+    assert_eq!(team.show()["job"]["status"], "succeeded");
+    assert!(team.events("effect_prepared").is_empty());
 }

@@ -195,8 +195,7 @@ class Lab:
         paths = [f"{name}.{a}.{b}" for a in range(leads) for b in range(specialists)]
         tasks = [member["task"] for member in json.loads(self.ask(f"/{job}/team"))]
         assert all(task["status"] == "succeeded" for task in tasks), tasks
-        agents = [task for task in tasks if not task["node"].endswith("-calls")]
-        assert len(agents) == 1 + leads + len(paths), agents
+        assert len(tasks) == row["tasks"] == 1 + leads + len(paths), tasks
         for child in filter(None, (task.get("child") for task in tasks)):
             own = json.loads(self.ask(f"/{child['job_id']}"))
             assert own["status"] == "succeeded", own

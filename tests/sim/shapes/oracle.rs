@@ -171,17 +171,9 @@ impl Oracle {
             format!("{:?}", self.repeated)
         })?;
         let limit = job.spec.as_ref().and_then(|spec| spec.budget.tokens_out);
-        // A paused parent still holds the grants of its running children.
-        let grants = job
-            .children
-            .of
-            .values()
-            .map(|child| job.ledger.held_by(child.reservation().1).tokens_out);
-        ensure(
-            billed <= job.spent.tokens_out + grants.sum::<u64>(),
-            CHARGED,
-            || format!("{billed} billed, {:?} spent", job.spent),
-        )?;
+        ensure(billed <= job.spent.tokens_out, CHARGED, || {
+            format!("{billed} billed, {:?} spent", job.spent)
+        })?;
         ensure(
             limit.is_none_or(|limit| job.spent.tokens_out <= limit),
             WITHIN_BUDGET,
@@ -190,7 +182,15 @@ impl Oracle {
         ensure(
             !job.status.is_terminal() || job.ledger.reserved().is_zero(),
             RETURNED,
-            || format!("{:?}", job.ledger.reserved()),
+            || {
+                format!(
+                    "{:?}",
+                    job.ledger
+                        .outstanding()
+                        .map(|(task_id, _, held)| (held, job.node_of(task_id)))
+                        .collect::<Vec<_>>()
+                )
+            },
         )?;
         let nodes: Vec<&PlanNode> = job.plan.iter().flat_map(Plan::iter).collect();
         // Crashes cost tokens, so a budget may end the attempts earlier.

@@ -13,7 +13,7 @@ use crate::checks::{Breach, ensure};
 
 const TICK_MS: u64 = 50;
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(super) struct Tree {
     children: BTreeMap<JobId, (TaskId, World)>,
     /// The current order of each run that the parent's lead follows, and the length of the journal that it has been told of.
@@ -92,6 +92,7 @@ impl World {
         }
         child.feed(match order.limits {
             None => LeadInput::Cancel,
+            Some(_) if order.pauses => LeadInput::Request(JobRequest::PauseWithParent),
             Some(_) => LeadInput::Request(JobRequest::Relayed(order.answers.clone())),
         })
     }

@@ -140,7 +140,9 @@ async fn an_unknown_job_is_not_found() {
     let at = InPath(JobPath {
         job_id: JobId::new(2, 2),
     });
-    let Problem(error) = show(job().session(), at).await.expect_err("there is one job");
+    let Problem(error) = show(job().session(), at, InQuery(ShowQuery::default()))
+        .await
+        .expect_err("there is one job");
     assert_eq!(error.code, &codes::JOB_NOT_FOUND);
 }
 

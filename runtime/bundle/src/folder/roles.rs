@@ -270,7 +270,7 @@ impl Reader<'_> {
             }
             for delegate in bundle.delegates_of(name) {
                 let what = match bundle.role(delegate) {
-                    None => "does not exist",
+                    None => "does not exist or is not a valid role",
                     Some(other) if !works(other) || other.compose.is_some() => "cannot work on a subtask",
                     Some(_) => continue,
                 };

@@ -20,8 +20,14 @@ pub(super) async fn print(
     console: &mut Console,
 ) -> Result<u8, Failure> {
     let job_id = prefix::job(jobs, job).await?;
-    let members = TeamMember::all(jobs, job_id, jobs.tasks(job_id).await?).await?;
-    let tasks: Vec<TaskRow> = members.iter().map(|member| member.task.clone()).collect();
+    let mut tasks = jobs.tasks(job_id).await?;
+    let members = TeamMember::all(jobs, job_id, tasks.clone()).await?;
+    tasks.extend(
+        members
+            .iter()
+            .filter(|member| member.job_id != job_id)
+            .map(|member| member.task.clone()),
+    );
     let task = prefix::task(&tasks, task)?;
     let member = members.iter().find(|member| member.task.task_id == task.task_id);
     let (job_id, task_id) = steps_of(member.map_or(job_id, |member| member.job_id), task);

@@ -50,10 +50,13 @@ impl Live {
 
     /// Brings the bars up to date, with lines above them for what should not be missed.
     pub(super) fn show(&mut self, progress: &Progress, notes: &[Note]) {
+        if notes
+            .iter()
+            .any(|note| matches!(note, Note::Planned { .. } | Note::Replanned { .. }))
+        {
+            self.plan(progress);
+        }
         for note in notes {
-            if matches!(note, Note::Planned { .. }) {
-                self.plan(progress);
-            }
             if is_news(note) {
                 self.say(&lines::line(note));
             }
@@ -64,7 +67,10 @@ impl Live {
 
     /// Brings the bars up to date with what happened before this run.
     pub(super) fn past(&mut self, progress: &Progress, notes: &[Note]) {
-        if notes.iter().any(|note| matches!(note, Note::Planned { .. })) {
+        if notes
+            .iter()
+            .any(|note| matches!(note, Note::Planned { .. } | Note::Replanned { .. }))
+        {
             self.plan(progress);
         }
         self.head_line(progress);
@@ -162,6 +168,7 @@ fn beside(node: &NodeProgress) -> String {
             parts.push(format!("{} {word}", words::count(number)));
         }
     }
+    parts.extend_from_slice(&node.details);
     parts.join(", ")
 }
 

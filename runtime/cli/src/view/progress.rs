@@ -6,7 +6,7 @@ use anthill_api::team::{branch, in_tree_order};
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, ModelName, TaskId};
 use anthill_contracts::job::artifact::Review;
-use anthill_contracts::job::budget::{Amount, Dimension};
+use anthill_contracts::job::budget::{Amount, Dimension, Usd};
 use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::call::{CallCounts, CallState, Verdict};
 use anthill_contracts::job::event::{Frame, JobEvent, Wording};
@@ -55,6 +55,8 @@ pub struct NodeProgress {
     pub failed: u64,
     /// Tasks that are being worked on.
     pub running: u64,
+    /// A subtask's cost, restarts and node.
+    pub details: Vec<String>,
 }
 
 impl NodeProgress {
@@ -68,6 +70,21 @@ impl NodeProgress {
             reused: state.reused as u64,
             failed: state.failed as u64,
             running: state.running as u64,
+            details: Vec::new(),
+        }
+    }
+
+    fn add_subtask(&mut self, job: &JobState, task_id: TaskId) {
+        let task = &job.tasks[&task_id];
+        self.details
+            .extend((task.spent.usd_micro > 0).then(|| Usd(task.spent.usd_micro).to_string()));
+        self.details
+            .extend((task.attempt > 1).then(|| words::counted(u64::from(task.attempt - 1), "restart")));
+        if let Some(child) = job.children.of.get(&task_id) {
+            self.total = Some(1 + child.usage.subtasks.0);
+            self.succeeded += child.usage.subtasks.1;
+            self.details
+                .extend((!child.node.is_empty()).then(|| format!("on {}", words::name(&child.node))));
         }
     }
 
@@ -255,6 +272,7 @@ impl Progress {
                 let mut progress = NodeProgress::of(node, tasks);
                 if depth > 0 {
                     progress.id = branch(depth) + node.role.as_ref().unwrap_or(&node.id);
+                    progress.add_subtask(state, tasks.tasks[0]);
                 }
                 progress
             })

@@ -3,6 +3,7 @@
 use anthill_api::team::{TeamMember, steps_of};
 use anthill_api::tree::{PAGE_TASKS, Tree};
 use anthill_contracts::id::JobId;
+use anthill_contracts::job::budget::Usd;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::job::why::Why;
@@ -85,7 +86,7 @@ pub(super) async fn content(visit: &Visit, job: &JobRow) -> Markup {
         @if let Some(team) = &team { (section("Team", loaded(team, |team| html! { div.card { ul.tree { (members(team)) } } }))) }
         (section("Plan", loaded(&plan, |plan| if plan.nodes.is_empty() { empty("The job has no plan yet.") } else { graph::plan(visit, plan, tree.as_ref().ok()) })))
         (section("Timeline", loaded(&tree, |tree| timeline(visit, job, tree))))
-        (section("Supervision tree", loaded(&tree, |tree| supervision(visit, job, tree))))
+        @if team.is_none() { (section("Supervision tree", loaded(&tree, |tree| supervision(visit, job, tree)))) }
     }
 }
 
@@ -101,7 +102,7 @@ fn members(team: &[TeamMember]) -> Markup {
         strong { (task.role.as_deref().unwrap_or_default()) } " " (link_in(*job_id, task)) " " (state(task)) " "
         @if task.attempt > 1 { span.badge.warn { (counted(u64::from(task.attempt - 1), "restart")) } " " }
         small.muted {
-            (cost(&task.spent))
+            (Usd(task.spent.usd_micro)) " · " (counted(task.spent.tokens_in + task.spent.tokens_out, "token"))
             @if let Some(child) = &task.child { " · " a href={ "jobs/" (child.job_id) } { "child job" } }
             @if let Some(node) = runs_on.as_ref().filter(|node| !node.is_empty()) { " on " (node) }
         }

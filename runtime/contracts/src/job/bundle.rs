@@ -338,6 +338,15 @@ pub fn role_of_tool(tool: &str) -> String {
 }
 
 impl RoleSpec {
+    /// Whether it can change artifacts other than its own.
+    pub fn changes_artifacts(&self) -> bool {
+        self.proposes
+            || self
+                .tools
+                .iter()
+                .any(|tool| tool == "append_artifact" || tool == "edit_artifact")
+    }
+
     /// Whether it stands for one call of a tool, and does no work of its own.
     pub const fn is_of_tool(&self) -> bool {
         matches!(self.run, Run::Tool(_))

@@ -11,7 +11,9 @@ use serde_json::{Map, Value};
 
 use crate::id::{JobId, StepId, TaskId, ToolCallId};
 use crate::job::budget::Amount;
+use crate::ports::clock::Timestamp;
 use crate::ports::model::{Billing, ModelWarning};
+use crate::ports::tool::EffectClass;
 
 /// The task that a child job works on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -68,6 +70,8 @@ pub struct ChildUsage {
     pub billing: Billing,
     /// The warnings of its model calls.
     pub warnings: BTreeSet<ModelWarning>,
+    /// The number of its subtasks, and of those that have succeeded.
+    pub subtasks: (u64, u64),
     /// The number of failed calls and the first error, by tool.
     pub failed_tools: BTreeMap<String, (u64, String)>,
 }
@@ -89,8 +93,12 @@ pub struct RelayedCall {
     pub args: Map<String, Value>,
     /// The agent's reason, for an approver.
     pub reason: String,
-    /// Whether the tool's effect cannot be undone.
-    pub is_irreversible: bool,
+    /// The tool's effect.
+    pub effect: EffectClass,
+    /// The tasks above the caller in the child, each with its run.
+    pub above: Vec<(TaskId, u32)>,
+    /// The time at which the caller is cancelled, if it or a task above it has a deadline.
+    pub until: Option<Timestamp>,
     /// Whether the response that asks for it comes from the record of a forked job.
     pub is_served: bool,
 }

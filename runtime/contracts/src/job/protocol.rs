@@ -74,6 +74,9 @@ pub struct BeginTask {
     pub goal: String,
     /// Instructions for this node in addition to the goal.
     pub instructions: Option<String>,
+    /// The text of the delegation, if the task is a subtask.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subtask: Option<String>,
     /// The job's parameters.
     pub params: Map<String, Value>,
     /// Work and review round, starting at 0.

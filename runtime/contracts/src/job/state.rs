@@ -339,6 +339,11 @@ impl TaskState {
 }
 
 impl JobState {
+    /// Returns the task that has delegated a task.
+    pub fn parent_of(&self, task_id: TaskId) -> Option<TaskId> {
+        self.node_of(task_id)?.1.parent()
+    }
+
     /// A job of which nothing is known yet.
     pub fn new(job_id: JobId) -> Self {
         Self {
@@ -543,7 +548,10 @@ impl JobState {
                 self.calls.note_edit(version.owner);
             }
             _ if !self.keeps_history => {}
-            JobEvent::TaskStarted { task_id, .. } => workspace.start(*task_id),
+            JobEvent::TaskStarted { task_id, .. } => {
+                let parent = self.parent_of(*task_id);
+                self.workspace.start(*task_id, parent);
+            }
             JobEvent::WorkspaceRebased { task_id, onto } => workspace.rebase(*task_id, *onto),
             JobEvent::TaskRetried {
                 task_id,

@@ -14,6 +14,9 @@ use crate::ports::clock::Timestamp;
 /// The tool that starts a subtask.
 pub const DELEGATE: &str = "delegate";
 
+/// The start of a subtask's instructions, before the text of its delegation.
+pub const SUBTASK_HEADING: &str = "Do only this subtask of the goal, and report your conclusion:\n";
+
 /// The tool that reads recorded steps back.
 pub const EXPAND: &str = "expand";
 
@@ -42,6 +45,9 @@ pub struct Wait {
     pub wanted: Wanted,
     /// Its deadline, which a restart does not extend.
     pub until: Option<Timestamp>,
+    /// The digest of its tool and arguments, if a program makes it. A program may repeat parallel calls in another order.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request: Option<Digest>,
 }
 
 impl Wait {
@@ -114,7 +120,14 @@ pub enum Wanted {
         /// The first byte to return.
         offset: usize,
     },
-    /// The outcome of a call that the parent job makes.
+    /// A change that was made before a restart, and now counts as the caller's.
+    EarlierChange {
+        /// Its key.
+        key: ToolCallId,
+        /// Its position among the changes with that key.
+        position: usize,
+    },
+    /// The outcome of a call that the parent job makes. It is granted if the call has had an effect.
     Parent(Arc<RelayedCall>),
 }
 

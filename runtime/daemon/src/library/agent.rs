@@ -78,14 +78,20 @@ pub(super) fn erased<Input: DeserializeOwned + Send + 'static>(agent: impl Agent
     })
 }
 
-/// Returns an agent's input: its item, document or predecessors' outputs, or else the job's parameter `input` or its goal.
+/// Returns an agent's input: its item, document or predecessors' outputs, or else its subtask, the job's parameter `input` or its goal.
 fn input_of(begin: &Begin) -> Value {
     let of_job = begin.task.params.get(INPUT);
     match begin.input["kind"].as_str() {
         Some("item") => begin.input["items"][0].clone(),
         Some("document") => begin.input["passages"].clone(),
         Some("outputs") => begin.input["outputs"].clone(),
-        _ => of_job.cloned().unwrap_or_else(|| begin.task.goal.as_str().into()),
+        _ => begin
+            .task
+            .subtask
+            .clone()
+            .map(Value::from)
+            .or_else(|| of_job.cloned())
+            .unwrap_or_else(|| begin.task.goal.as_str().into()),
     }
 }
 

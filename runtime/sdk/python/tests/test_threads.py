@@ -13,6 +13,7 @@ import pytest
 from example_agents import FRAMEWORKS, LangChain, shop_tools
 from mock_world import approve
 
+from anthill import PermanentError
 from anthill._frameworks import hooks
 
 each_framework = pytest.mark.parametrize("framework", FRAMEWORKS.values(), ids=FRAMEWORKS)
@@ -115,33 +116,29 @@ def test_a_stand_in_belongs_to_its_task_in_any_thread(framework, client, run, wo
 
 @each_framework
 @pytest.mark.parametrize("by_queue", [Queue], indirect=True)
-def test_the_reader_of_a_queue_works_for_the_sender_of_each_item(framework, client, run, world, by_queue):
+def test_the_reader_of_a_queue_runs_only_a_stand_in_for_a_task(framework, client, run, world, by_queue):
     agent = framework.agent(world.url, shop_tools(world.url))
     world.script = lambda order: [[("refund", {"order": order, "amount": 3})]]
-    sent, checked = threading.Event(), threading.Event()
 
     def handler(task, prompt) -> str:
-        task.wrap(agent, effects={"refund": "ask"})
-        result = by_queue(lambda: framework.run_sync(agent, prompt))
-        sent.set()
-        checked.wait(120)
-        return result
+        stand_in = task.wrap(agent, effects={"refund": "ask"})
+        with pytest.raises(PermanentError, match="from a queue"):
+            by_queue(lambda: framework.run_sync(agent, prompt))
+        hooks._within(None, by_queue, hooks.note_outside)
+        return by_queue(lambda: framework.run_sync(stand_in, prompt))
 
     approve(client, job := run(handler))
-    sent.wait(120)
-    outside = by_queue(hooks.current)
-    checked.set()
-    assert (client.result(job, through_pauses=True), outside) == ("refunded 3", None)
+    assert client.result(job, through_pauses=True) == "refunded 3"
     assert [point for _, point, _ in world.log] == ["model0", "refund", "model1"]
 
 
-def test_an_asyncio_queue_is_followed_and_a_pool_is_not(client, run, world, by_queue):
+def test_an_asyncio_queue_is_watched_and_a_pool_is_not(client, run, world, by_queue):
     work, pool = asyncio.Queue(), Queue()
     pool.put("connection")
 
     async def read():
         await work.get()
-        return hooks.current()
+        hooks.note_outside()
 
     with anyio.from_thread.start_blocking_portal() as portal:
         reader = portal.start_task_soon(read)
@@ -150,9 +147,10 @@ def test_an_asyncio_queue_is_followed_and_a_pool_is_not(client, run, world, by_q
             task.wrap(LangChain.agent(world.url, []))
             portal.call(work.put, "item")
             pool.put(pool.get())
-            return f"{reader.result(120) is hooks.current()} {by_queue(lambda: pool.get() and hooks.current())}"
+            by_queue(lambda: pool.get() and hooks.note_outside())
+            return str(reader.exception(120))
 
-        assert client.result(run(handler)) == "True None"
+        assert "from a queue" in client.result(run(handler))
 
 
 @each_framework

@@ -29,7 +29,7 @@ export interface ToolCall {
 
 /** The first line, which describes the task. */
 export interface TaskInfo {
-  task: { id: string; node: string; role: string; goal: string; instructions?: string | null; params: Record<string, unknown>; round: number };
+  task: { id: string; node: string; role: string; goal: string; instructions?: string | null; subtask?: string; params: Record<string, unknown>; round: number };
   input: { kind: string; [field: string]: unknown };
   lessons: string[];
   strategies: Record<string, string>;

@@ -76,10 +76,10 @@ impl Failures {
 
     pub(super) fn trouble(&self, job: &JobState) -> Option<Box<Trouble>> {
         let plan = job.plan.as_ref()?;
-        let nodes = self
-            .tasks
-            .iter()
-            .filter(|(node, _)| !job.nodes[**node].is_dropped() && plan.nodes[**node].part.is_none());
+        let nodes = self.tasks.iter().filter(|(node, _)| {
+            !job.nodes[**node].is_dropped()
+                && (plan.nodes[**node].part.is_none() || plan.nodes[**node].parent().is_some())
+        });
         let tasks = nodes
             .clone()
             .flat_map(|(node, failed)| failed.iter().map(move |position| (*node, *position)));

@@ -25,6 +25,7 @@ impl<B: Bugs> Lead<B> {
         let reviews = key.kind == AgentKind::Critic && self.reviews_while_closing();
         if self.state == LeadState::Working || reviews {
             self.release_beside(key.task_id);
+            self.stale_copies.remove(&key.task_id);
             self.phases.enter(key.task_id, TaskPhase::Working(key));
             // Its first step waits for a reservation, which is recorded behind everything that it is started with.
             let reads_nothing = self.standing().builds_on_nothing(key.task_id)

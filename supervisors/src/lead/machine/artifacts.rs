@@ -20,10 +20,13 @@ use serde_json::json;
 use super::coordination::followed;
 use super::messages::LeadStep;
 use super::parts::{lineage, root_of};
+use super::relays::callers;
 use super::{Bugs, Lead};
 
 /// Maximum number of a job's shared artifacts.
 const SHARED_MAX: usize = 64;
+
+const REPEATED: &str = "An earlier attempt has already made this change, so it was not made again.";
 
 /// Returns a shared artifact, which is empty until its first change.
 pub(super) fn shared<'a>(job: &'a JobState, name: &'a str) -> ArtifactText<'a> {
@@ -92,16 +95,11 @@ pub(super) fn awaited(job: &JobState, by: TaskId, call: LeadCall) -> Result<Want
 /// Returns an artifact's new text, if a call changes it, and the result for the agent.
 fn applied(
     job: &JobState,
-    (by, key): (TaskId, ToolCallId),
     artifact: ArtifactText<'_>,
     call: &LeadCall,
 ) -> Result<(Option<String>, String), String> {
     let name = artifact.name;
     Ok(match call {
-        LeadCall::AppendArtifact { .. } if is_from_before_restart(job, by, key) => (
-            None,
-            "An earlier attempt has already appended this entry, so it was not added again.".to_owned(),
-        ),
         LeadCall::AppendArtifact { text, list, .. } => (
             Some(artifact.appended(text, list.as_deref())?),
             format!("Appended to `{name}`."),
@@ -118,7 +116,8 @@ fn applied(
         _ => (
             None,
             format!(
-                "`{name}` is empty, at version 0. The shared artifacts are: {:?}",
+                "`{name}` is empty, at version 0.{} The artifacts with content are: {:?}",
+                artifact.contract(),
                 job.shared.named.keys()
             ),
         ),
@@ -171,12 +170,12 @@ impl<B: Bugs> Lead<B> {
                 schema: contracts.get(contract).or((contract != TEXT).then_some(&any)),
             };
         }
-        let key = ToolCallId::derive(
-            StepId::derive(owner.unwrap_or_else(|| SharedArtifacts::owner(job.job_id)), 0),
-            name,
-            &identity(call),
-        );
-        let (changed, text) = applied(job, (by, key), artifact, call)?;
+        let key = key_of(job, (name, owner), call);
+        let earlier = earlier_change(job, by, key).map(|position| Wanted::EarlierChange { key, position });
+        let (changed, text) = match earlier {
+            Some(_) => (None, REPEATED.to_owned()),
+            None => applied(job, artifact, call)?,
+        };
         if let Some(changed) = changed {
             if owner.is_none() && artifact.version == 0 && job.shared.named.len() >= SHARED_MAX {
                 return Err(format!(
@@ -186,15 +185,12 @@ impl<B: Bugs> Lead<B> {
             let contract = contract.to_owned();
             self.record_change((by, key), (name, owner), contract, changed);
         }
-        self.record_wait(
-            (by, intent.call_id),
-            Wanted::Artifact {
-                name: name.to_owned(),
-                after: 0,
-                offset: 0,
-            },
-            None,
-        );
+        let at_once = Wanted::Artifact {
+            name: name.to_owned(),
+            after: 0,
+            offset: 0,
+        };
+        self.record_wait((by, intent), earlier.unwrap_or(at_once), None);
         self.end_wait(
             by,
             WaitOutcome {
@@ -262,20 +258,27 @@ impl<B: Bugs> Lead<B> {
     }
 }
 
-/// Returns the text that equal appends have in common.
-fn identity(call: &LeadCall) -> String {
-    match call {
-        LeadCall::AppendArtifact { text, list, .. } => json!([text.trim(), list]).to_string(),
+/// Returns the key that equal changes have in common. An output that its owner has rewritten has none of its earlier changes.
+fn key_of(job: &JobState, (name, owner): (&str, Option<TaskId>), call: &LeadCall) -> ToolCallId {
+    let change = match call {
+        LeadCall::AppendArtifact { text, list, .. } => json!([text, list]).to_string(),
+        LeadCall::EditArtifact { old, new, .. } => json!({ old: new }).to_string(),
         _ => String::new(),
-    }
+    };
+    let times = owner.map_or(0, |owner| job.tasks[&owner].base().times);
+    ToolCallId::derive(
+        StepId::derive(owner.unwrap_or_else(|| SharedArtifacts::owner(job.job_id)), times),
+        name,
+        &change,
+    )
 }
 
-/// Whether a task repeats a change that was made before it, or a task above it, started over.
-fn is_from_before_restart(job: &JobState, by: TaskId, key: ToolCallId) -> bool {
-    let caller = |task_id| job.children.call_of(task_id).map(|call| call.caller);
-    job.shared.authors(key).iter().any(|(author, since)| {
-        let is_above_author = |above| lineage(job, *author).any(|other| other == above);
-        *author != by && caller(by).is_some() && caller(by) == caller(*author)
-            || lineage(job, by).any(|above| job.shared.has_restarted(above, *since) && is_above_author(above))
+/// Returns the position of an equal change that was made before a task, or one above it, started over. Each answers one call.
+fn earlier_change(job: &JobState, by: TaskId, key: ToolCallId) -> Option<usize> {
+    job.shared.authors(key).iter().position(|(author, since)| {
+        lineage(job, by).any(|above| {
+            job.shared.has_restarted(above, *since) && lineage(job, *author).any(|other| other == above)
+        }) || callers(job, by)
+            .any(|(above, run)| callers(job, *author).any(|(other, then)| other == above && then != run))
     })
 }

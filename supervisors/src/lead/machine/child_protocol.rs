@@ -11,13 +11,15 @@ use anthill_contracts::job::artifact::{ArtifactVersion, Review};
 use anthill_contracts::job::budget::{Amount, Dimension, Limits};
 use anthill_contracts::job::child::{ChildUsage, ParentTask, RelayedCall};
 use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::job::plan::{Plan, PlanNode};
 use anthill_contracts::job::provenance::{ForkPoint, Provenance};
 use anthill_contracts::job::shape::Part;
 use anthill_contracts::job::spec::{JobSpec, Omission, Shape};
 use anthill_contracts::job::step::StepKind;
-use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::job::wait::Wanted;
+use anthill_contracts::job::task::{ReasonCode, TaskStatus};
+use anthill_contracts::job::trouble::Trouble;
+use anthill_contracts::job::wait::{DELEGATE, Wanted};
 use anthill_contracts::ports::store::JobStatus;
 use anthill_contracts::trace::JobTrace;
 use serde::{Deserialize, Serialize};
@@ -41,6 +43,8 @@ pub struct ChildOrder {
     pub opening: Vec<JobEvent>,
     /// Its limits, with the wall time of this run alone; `None` cancels it.
     pub limits: Option<Limits>,
+    /// Whether it is to finish its model calls and pause.
+    pub pauses: bool,
     /// The outcomes of its calls.
     pub answers: Vec<RelayedAnswer>,
 }
@@ -63,6 +67,7 @@ pub struct RelayedAnswer {
     /// The call's id in the child.
     pub call_id: ToolCallId,
     pub(super) output: Digest,
+    pub(super) has_effect: bool,
 }
 
 /// The state of a child according to its journal.
@@ -129,13 +134,10 @@ impl ChildReport {
 
 fn usage_of(child: &BudgetedJob) -> ChildUsage {
     let mut failed_tools = BTreeMap::new();
-    // A relayed call costs nothing here, and its relay task reports its failure.
-    for step in child
-        .tasks
-        .values()
-        .flat_map(|task| &task.steps)
-        .filter(|step| step.cost.steps > 0)
-    {
+    // A relay task reports its own failures.
+    for step in child.tasks.values().flat_map(|task| &task.steps).filter(
+        |step| !matches!(&step.kind, StepKind::Tool { tool, .. } if child.relayed_tools.contains(tool)),
+    ) {
         if let (StepKind::Tool { tool, .. }, Some(failure)) = (
             &step.kind,
             step.details.as_ref().and_then(|details| details.failure.as_ref()),
@@ -146,16 +148,31 @@ fn usage_of(child: &BudgetedJob) -> ChildUsage {
                 .0 += 1;
         }
     }
+    let subtasks =
+        |fits: fn(TaskStatus) -> bool| child.tasks.values().skip(1).filter(move |task| fits(task.status));
+    for task in subtasks(|status| status == TaskStatus::Failed) {
+        let failure = Trouble::message(task.detail.as_deref().unwrap_or_default());
+        failed_tools.entry(DELEGATE.to_owned()).or_insert((0, failure)).0 += 1;
+    }
     ChildUsage {
+        subtasks: (
+            subtasks(|status| status != TaskStatus::Skipped).count() as u64,
+            subtasks(|status| status == TaskStatus::Succeeded).count() as u64,
+        ),
         spent: child.spent.minus(Amount {
             agents: 1,
             wall_ms: u64::MAX,
-            ..Amount::ZERO
+            ..child.relayed
         }),
         billing: child.billing,
         warnings: child.warnings.clone(),
         failed_tools,
     }
+}
+
+/// Returns the obstacle with which a child pauses on its parent's order.
+pub(super) fn parent_pauses() -> Obstacle {
+    Obstacle::Other("its parent job has paused".to_owned())
 }
 
 fn stop_of(child: &BudgetedJob, is_recent: bool) -> ChildStop {
@@ -174,6 +191,7 @@ fn stop_of(child: &BudgetedJob, is_recent: bool) -> ChildStop {
         (JobStatus::Failed, reason) => ChildStop::Failed(reason, detail),
         (_, ReasonCode::Unanswered) => ChildStop::Waits,
         (_, ReasonCode::BudgetExhausted(dimension)) => ChildStop::Exhausted(dimension),
+        _ if child.obstacle.as_deref() == Some(&parent_pauses()) => ChildStop::Paused(None),
         (_, reason) => {
             let pause = Closing::Pause {
                 reason,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use anthill_contracts::id::{ArtifactId, JobId, TaskId};
 use anthill_contracts::job::artifact::{ArtifactVersion, Review, Trust};
 use anthill_contracts::job::budget::{Amount, Dimension, Limits};
+use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::child::{Child, ChildPhase, ChildUsage};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::NodeKind;
@@ -18,6 +19,7 @@ use anthill_contracts::job::wait::{DELEGATE, EXPAND};
 use super::child_protocol::{ChildOrder, ChildReport, ChildStop, opening};
 use super::ending::{Closing, LeadState};
 use super::messages::{Cx, LeadStep};
+use super::phases::TaskPhase;
 use super::{Bugs, Lead};
 
 /// The factor by which a grant grows after it was too small.
@@ -78,6 +80,14 @@ impl<B: Bugs> Lead<B> {
     pub(super) fn supervise_children(&mut self, cx: Cx) {
         for task_id in self.record.job.children.open.clone() {
             self.order_child(cx, task_id);
+            match self.record.job.children.deadline(task_id) {
+                Some(at) if at > cx.now => self.arm_expiry(at),
+                Some(_) => {
+                    self.change_child(task_id, |child| child.phase = ChildPhase::Paused(Vec::new()));
+                    self.wake(task_id);
+                }
+                None => {}
+            }
         }
         while self.state == LeadState::Working
             && self.deferred.is_empty()
@@ -171,6 +181,49 @@ impl<B: Bugs> Lead<B> {
         });
     }
 
+    fn change_child(&mut self, task_id: TaskId, change: impl FnOnce(&mut Child)) {
+        let before = &self.record.job.children.of[&task_id];
+        let mut child = Arc::clone(before);
+        change(Arc::make_mut(&mut child));
+        if child != *before {
+            self.record.emit(JobEvent::ChildChanged { task_id, child });
+        }
+    }
+
+    /// Whether a relay task has to wait, because its caller is not known to want its call still. The next report settles that.
+    pub(super) fn is_unconfirmed(&self, relay: TaskId) -> bool {
+        let job = &self.record.job;
+        let Some((call, parent)) = job.children.call_of(relay).zip(job.parent_of(relay)) else {
+            return false;
+        };
+        let report = self
+            .children
+            .links
+            .get(&parent)
+            .and_then(|(_, report)| report.as_ref());
+        let is_awaited = report
+            .is_some_and(|report| report.calls.iter().any(|(open, _)| open.call_id == call.call_id))
+            || matches!(&job.children.of[&parent].phase, ChildPhase::Paused(relays) if relays.contains(&relay));
+        let is_wanted =
+            is_awaited && self.wants_child(parent) && call.until.is_none_or(|until| until > self.record.now);
+        // A write that was sent has to be settled in any case.
+        let was_sent = job.calls.of_task(relay).any(|entry| {
+            entry.seq as usize >= job.tasks[&relay].steps.len()
+                && !matches!(entry.state, CallState::Allowed | CallState::Waiting)
+        });
+        !is_wanted && !was_sent
+    }
+
+    /// Whether the job cannot end its run yet. It leaves its children running only if its node stops.
+    pub(super) fn awaits_children(&self) -> bool {
+        self.pauses_children() && !self.children.links.is_empty()
+            || self.state == LeadState::Closing(Closing::Cancel) && !self.record.job.children.open.is_empty()
+    }
+
+    fn pauses_children(&self) -> bool {
+        matches!(&self.state, LeadState::Closing(closing) if !closing.does_not_wait() && *closing != Closing::Drain)
+    }
+
     /// Whether the work of a task's child still counts.
     fn wants_child(&self, task_id: TaskId) -> bool {
         let job = &self.record.job;
@@ -193,6 +246,7 @@ impl<B: Bugs> Lead<B> {
         let answers = self.relayed_answers(task_id, link.and_then(|(_, report)| report.as_deref()));
         if link.is_some_and(|(order, _)| {
             order.limits.is_some() == grant.is_some()
+                && order.pauses == self.pauses_children()
                 && answers.iter().all(|answer| order.answers.contains(answer))
         }) {
             return;
@@ -221,6 +275,7 @@ impl<B: Bugs> Lead<B> {
                 .unwrap_or_default(),
             limits,
             answers,
+            pauses: self.pauses_children(),
         });
         if limits.is_some() && job.tasks[&task_id].status == TaskStatus::Pending {
             self.record.emit(JobEvent::TaskResumed { task_id });
@@ -249,13 +304,10 @@ impl<B: Bugs> Lead<B> {
         };
         let node = report.node.clone().unwrap_or_else(|| before.node.clone());
         let Some(stop) = report.stop.take() else {
-            if node != before.node {
-                let child = Arc::new(Child {
-                    node,
-                    ..Child::clone(&before)
-                });
-                self.record.emit(JobEvent::ChildChanged { task_id, child });
-            }
+            self.change_child(task_id, |child| {
+                child.node = node;
+                child.usage.subtasks = report.usage.subtasks;
+            });
             self.children
                 .links
                 .entry(task_id)
@@ -263,6 +315,8 @@ impl<B: Bugs> Lead<B> {
             return;
         };
         self.children.links.remove(&task_id);
+        // A new lead queues the task, and its child may end before a slot is free.
+        self.phases.leave(task_id, TaskPhase::Queued);
         let phase = match stop {
             ChildStop::Waits => ChildPhase::Paused(relays),
             ChildStop::Paused(_) | ChildStop::Exhausted(_) => ChildPhase::Paused(Vec::new()),

@@ -217,13 +217,18 @@ impl<B: Bugs> Lead<B> {
         let LeadState::Closing(closing) = &self.state else {
             return;
         };
-        if self.phases.busy() > 0 || *closing == Closing::Cancel && !self.record.job.children.open.is_empty()
-        {
+        if self.phases.busy() > 0 || self.awaits_children() {
             return;
         }
         let closing = closing.clone();
         if !self.has_told_enough(&closing) {
             return;
+        }
+        if self.record.job.job_id.is_child() && !closing.does_not_wait() {
+            // Its next run continues these attempts, and so is not charged for new agents.
+            for task_id in self.standing().unended_tasks() {
+                self.park(task_id);
+            }
         }
         match closing.clone().pause() {
             // Only the compensation is cancelled: the job had ended before.

@@ -98,7 +98,7 @@ pub(super) fn outcome(
             }),
             artifact => timed_out(&|| format!("`{name}` is still at version {}", artifact.version)),
         },
-        (Wanted::Subtask { .. } | Wanted::Parent(_), _) => None,
+        (Wanted::Subtask { .. } | Wanted::Parent(_) | Wanted::EarlierChange { .. }, _) => None,
     }
 }
 
@@ -160,13 +160,7 @@ fn version(job: &JobState, roles: &Roles, of: TaskId, after: u32) -> Option<Wait
         });
     }
     let may_change = task.status == TaskStatus::Succeeded
-        && roles.bundle().roles.values().any(|role| {
-            role.proposes
-                || role
-                    .tools
-                    .iter()
-                    .any(|tool| ["append_artifact", "edit_artifact"].contains(&tool.as_str()))
-        });
+        && roles.bundle().roles.values().any(|role| role.changes_artifacts());
     (task.status.is_terminal() && !may_change)
         .then(|| refused(format!("`{name}` has ended, and has no newer version")))
 }
@@ -229,6 +223,12 @@ pub(super) fn next_deadline(job: &JobState) -> Option<Timestamp> {
     timed_waits(job)
         .filter(|wait| !(has_doubt && wait.subtask().is_some()))
         .flat_map(|wait| [wait.until, job.waits.grant(&wait.wanted).map(|grant| grant.until)])
+        .chain(
+            job.children
+                .open
+                .iter()
+                .map(|task_id| job.children.deadline(*task_id)),
+        )
         .flatten()
         .min()
 }

@@ -18,13 +18,13 @@ use anthill_contracts::job::shape::Part;
 use anthill_contracts::job::state::TaskState;
 use anthill_contracts::job::step::{Phase, StepRecord};
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
-use anthill_contracts::job::wait::{Wait, WaitOutcome};
+use anthill_contracts::job::wait::{SUBTASK_HEADING, Wait, WaitOutcome};
 use anthill_contracts::ports::policy::PolicyRuling;
 
 use super::changes::newest_for_subtask;
 use super::coordination::{open_waits, timed_waits};
 use super::dispatch::Pending;
-use super::history::forbids_retry;
+use super::history::{forbids_retry, relayed_writes};
 use super::parts::{PARTS_AUTHOR, calls_below, lineage, nodes_where, tasks_of, with_subtasks};
 use super::{Bugs, Lead};
 
@@ -76,9 +76,7 @@ impl<B: Bugs> Lead<B> {
         let number = nodes_where(job, |node| node.parent() == Some(parent)).len() + 1;
         let subtask = PlanNode {
             role: Some(role.name.clone()),
-            instructions: Some(format!(
-                "Do only this subtask of the goal, and report your conclusion:\n{task}"
-            )),
+            instructions: Some(format!("{SUBTASK_HEADING}{task}")),
             review: role.spec.has_verifier() || role.spec.proposes,
             budget,
             within: node.within.clone(),
@@ -93,9 +91,7 @@ impl<B: Bugs> Lead<B> {
             )
         };
         let reason = format!("`{}` delegates a subtask", node.id);
-        if self.edits_workspace(&subtask) {
-            self.share_copy(parent)?;
-        }
+
         Ok(self.add_part(subtask, reason))
     }
 
@@ -154,6 +150,13 @@ impl<B: Bugs> Lead<B> {
         name
     }
 
+    /// Whether the task that has delegated a subtask still waits for it.
+    pub(super) fn is_awaited(&self, task_id: TaskId) -> bool {
+        let job = &self.record.job;
+        job.node_of(task_id)
+            .is_some_and(|(_, node)| open_waits(job).any(|wait| wait.subtask() == Some(&node.id)))
+    }
+
     /// Restarts a subtask that has failed, or fails its parent, as its role says. A child job cannot do without a relay task.
     pub(super) fn supervise_failure(&mut self, task_id: TaskId) {
         let job = &self.record.job;
@@ -162,14 +165,9 @@ impl<B: Bugs> Lead<B> {
         };
         let is_awaited = |parent: &TaskId| {
             if node.is_relay() {
-                !job.tasks[parent].status.is_terminal()
-                    && job
-                        .children
-                        .relays
-                        .get(parent)
-                        .is_some_and(|relays| relays.values().any(|relay| *relay == task_id))
+                !job.tasks[parent].status.is_terminal() && job.is_current_relay(task_id)
             } else {
-                open_waits(job).any(|wait| wait.subtask() == Some(&node.id))
+                self.is_awaited(task_id)
             }
         };
         let Some(parent) = node.parent().filter(is_awaited) else {
@@ -284,6 +282,10 @@ impl<B: Bugs> Lead<B> {
         let task_id = *job.nodes[index].tasks.first()?;
         let task = job.tasks.get(&task_id).filter(|task| task.status.is_terminal())?;
         let below = tasks_of(job, &with_subtasks(job, vec![index]));
+        // The cost of a cancelled child is known only when it has ended.
+        if below.iter().any(|task_id| job.children.open.contains(task_id)) {
+            return None;
+        }
         let spent = below
             .iter()
             .fold(Amount::ZERO, |sum, task_id| sum.plus(job.tasks[task_id].spent));
@@ -305,6 +307,9 @@ impl<B: Bugs> Lead<B> {
                 .filter(|entry| entry.is_in_effect())
                 .count()
             {
+                0 if relayed_writes(job, task_id).next().is_some() => {
+                    "; writes may have taken effect".to_owned()
+                }
                 0 => String::new(),
                 writes => format!("; writes that took effect: {writes}"),
             };

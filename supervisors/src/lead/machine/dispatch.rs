@@ -72,7 +72,7 @@ pub(super) enum AfterStop {
 
 impl<B: Bugs> Lead<B> {
     pub(super) fn on_call(&mut self, cx: Cx, from: AgentKey, intent: &CallIntent) {
-        if self.answers_again(from, intent.call_id) {
+        if self.answers_again(from, intent) {
             return;
         }
         let tool = self.roles.own_tools().tools.get(&intent.call.tool).cloned();

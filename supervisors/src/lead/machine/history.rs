@@ -259,11 +259,17 @@ impl<B: Bugs> Lead<B> {
 /// over by itself.
 pub(super) fn forbids_retry(job: &JobState, task_id: TaskId) -> bool {
     calls_below(job, task_id).any(LedgerEntry::forbids_retry)
-        || job
-            .waits
-            .irreversible
-            .iter()
-            .any(|caller| lineage(job, *caller).any(|above| above == task_id))
+        || relayed_writes(job, task_id).any(|effect| *effect == EffectClass::Irreversible)
+}
+
+/// Returns the effects of the writes that a child job's parent has made or may make for a task and those below it.
+pub(super) fn relayed_writes(job: &JobState, task_id: TaskId) -> impl Iterator<Item = &EffectClass> {
+    let below = job
+        .waits
+        .relayed_writes
+        .iter()
+        .filter(move |(caller, _)| lineage(job, **caller).any(|above| above == task_id));
+    below.flat_map(|(_, effects)| effects)
 }
 
 /// Returns the calls of the other tasks of a task's tree of subtasks. They all do one agent's work.

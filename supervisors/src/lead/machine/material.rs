@@ -35,6 +35,7 @@ use super::reading::{ListPlace, Output, QuestionDraft, Reading, Subject as Quest
 use super::reopening::words_of;
 use super::stalls::reflections;
 use super::standing::Standing;
+use super::workspace::copy_of;
 use crate::lead::budgeted_job::BudgetedJob;
 
 /// The note for a task that is done again in a workspace. Others may have built on its merged changes, so they are not reverted.
@@ -118,7 +119,7 @@ impl<'a> Material<'a> {
                 self.subject(key.task_id, (node, task))?
             },
             round,
-            copy: self.job.workspace.copy(key.task_id).cloned().unwrap_or_default(),
+            copy: copy_of(self.job, key.task_id).unwrap_or_default(),
             wants_opinion: spec.review.opinion && !verifies,
             covered: if node.kind == NodeKind::Map {
                 Covered::default()
@@ -194,7 +195,7 @@ impl<'a> Material<'a> {
                 .owners
                 .get(&key.task_id)
                 .and_then(|owner| changes::change(self.job, key.task_id, (*owner)?)),
-            copy: self.job.workspace.copy(key.task_id).cloned().unwrap_or_default(),
+            copy: copy_of(self.job, key.task_id).unwrap_or_default(),
             span: JobTrace::new(self.job.job_id, spec.trace.as_ref()).task(key.task_id, task.base().times),
         }
     }

@@ -66,6 +66,8 @@ pub enum JobRequest {
     Call(CallAnswer),
     /// The outcomes of calls that a child job has passed to its parent.
     Relayed(Vec<RelayedAnswer>),
+    /// Has a child job finish its model calls and pause.
+    PauseWithParent,
     /// Undo the writes of a job that has ended.
     Compensate {
         /// The caller.

@@ -12,18 +12,29 @@ use anthill_contracts::job::child::RelayedCall;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::{NodeKind, PlanNode};
 use anthill_contracts::job::shape::Part;
+use anthill_contracts::job::state::{JobState, LedgerEntry};
+use anthill_contracts::job::step::StepKind;
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::job::wait::{DELEGATE, EXPAND, WaitOutcome, Wanted};
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::tool::EffectClass;
 
 use super::child_protocol::{ChildReport, RelayedAnswer};
+use super::coordination::timed_waits;
 use super::dispatch::Pending;
 use super::messages::{Cx, LeadStep};
+use super::parts::lineage;
 use super::{Bugs, Lead};
 
 /// The time after which a child whose agents all wait for its parent pauses, and so returns its budget and its slot.
 const IDLE_MS: u64 = 1500;
+
+/// Returns the caller of a relay task and the tasks above it in its child job, each with its run.
+pub(super) fn callers(job: &JobState, relay: TaskId) -> impl Iterator<Item = (TaskId, u32)> {
+    job.children
+        .call_of(relay)
+        .into_iter()
+        .flat_map(|call| std::iter::once((call.caller, call.run)).chain(call.above.iter().copied()))
+}
 
 /// The parent's side.
 impl<B: Bugs> Lead<B> {
@@ -59,8 +70,8 @@ impl<B: Bugs> Lead<B> {
                     task_id: relay,
                     call: Arc::clone(call),
                 });
-                self.wake(relay);
             }
+            self.wake(relay);
             relays.push(relay);
         }
         if self.record.job.plan_version != version {
@@ -81,6 +92,17 @@ impl<B: Bugs> Lead<B> {
         };
         let name = self.add_part(node, format!("`{caller}` calls a tool from a child job"));
         TaskId::derive(self.record.job.job_id, &name, None)
+    }
+
+    /// Parks a relay task until its child's next report, or ends it if its caller has no more use for it.
+    pub(super) fn park_relay(&mut self, relay: TaskId) {
+        let job = &self.record.job;
+        match job.tasks[&relay].node.filter(|_| !job.is_current_relay(relay)) {
+            Some(node) => {
+                self.cancel_parts(vec![node], 0, "its caller has ended");
+            }
+            None => self.park(relay),
+        }
     }
 
     /// Ends the relay tasks of a child whose callers have ended. One whose write may have been sent settles that first.
@@ -114,10 +136,11 @@ impl<B: Bugs> Lead<B> {
         let job = &self.record.job;
         let relays = job.children.relays.get(&parent).into_iter().flatten();
         let answers = relays.filter_map(|(caller, relay)| {
-            Some(RelayedAnswer {
+            let step = job.relayed_step(*relay)?;
+Some(RelayedAnswer {
                 caller: *caller,
                 call_id: job.children.call_of(*relay)?.call_id,
-                output: job.relayed_step(*relay)?.answer,
+                output: step.answer, has_effect: matches!(step.kind, StepKind::Tool { call_id, .. } if job.calls.get(call_id).is_some_and(LedgerEntry::is_in_effect)),
             })
         });
         answers
@@ -149,6 +172,12 @@ impl<B: Bugs> Lead<B> {
         {
             return false;
         }
+        let job = &self.record.job;
+        let deadlines = timed_waits(job).filter(|wait| {
+            lineage(job, from.task_id)
+                .filter_map(|above| job.node_of(above))
+                .any(|(_, node)| wait.subtask() == Some(&node.id))
+        });
         let relayed = RelayedCall {
             caller: from.task_id,
             run: self.run_start(from.task_id),
@@ -160,14 +189,15 @@ impl<B: Bugs> Lead<B> {
             tool: intent.call.tool.clone(),
             args: args.as_object().cloned().unwrap_or_default(),
             reason: intent.reason.clone(),
-            is_irreversible: call.effect() == EffectClass::Irreversible,
+            effect: call.effect(),
+            above: lineage(job, from.task_id)
+                .skip(1)
+                .map(|above| (above, self.run_start(above)))
+                .collect(),
+            until: deadlines.filter_map(|wait| wait.until).min(),
             is_served: self.is_served(from.task_id),
         };
-        self.record_wait(
-            (from.task_id, intent.call_id),
-            Wanted::Parent(Arc::new(relayed)),
-            None,
-        );
+        self.record_wait((from.task_id, intent), Wanted::Parent(Arc::new(relayed)), None);
         self.idle_since = None;
         let order = self.order_of_wait(from.task_id);
         self.record.hold(LeadStep::Tell(from, AgentCommand::Call(order)));
@@ -183,7 +213,7 @@ impl<B: Bugs> Lead<B> {
                 self.end_wait(
                     answer.caller,
                     WaitOutcome {
-                        is_granted: true,
+                        is_granted: answer.has_effect,
                         body: Some(answer.output),
                         ..WaitOutcome::default()
                     },
@@ -192,12 +222,12 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Pauses a child that has had nothing to do for a while. One with a deadline keeps its lead, which has the timer.
+    /// Pauses a child that has had nothing to do for a while. Its parent keeps its deadlines meanwhile.
     pub(super) fn pause_for_parent(&mut self, cx: Cx) {
         let due = Timestamp(self.idle_since.get_or_insert(cx.now).0 + IDLE_MS);
         if cx.now < due {
             self.arm_expiry(due);
-        } else if self.waits_due.is_none() && !self.standing().is_complete() {
+        } else if !self.standing().is_complete() {
             self.pause(
                 ReasonCode::Unanswered,
                 "its agents wait for calls that the parent job makes".to_owned(),

@@ -21,6 +21,7 @@ use super::inheritance::InheritedCall;
 use super::messages::Cx;
 use super::parts::{calls_below, lineage, root_of};
 use super::phases::TaskPhase;
+use super::relays::callers;
 use super::{Bugs, Lead};
 
 /// How often a call looks whether another task's write with its identity has ended.
@@ -42,6 +43,9 @@ impl<B: Bugs> Lead<B> {
             let is_own = |write: &&LedgerEntry| {
                 root_of(job, write.task_id) != root
                     || lineage(job, write.task_id).any(|above| above == task_id)
+                    || callers(job, task_id)
+                        .next()
+                        .is_some_and(|(own, _)| callers(job, write.task_id).any(|(above, _)| above == own))
             };
             let is_outdated = job.calls.is_before_edit(last)
                 || self.is_before_lost_session(last)

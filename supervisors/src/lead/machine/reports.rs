@@ -7,14 +7,13 @@ use anthill_actors::step_agent::MORE_TIME;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::id::{StepId, TaskId};
 use anthill_contracts::job::artifact::{ArtifactVersion, Review};
-use anthill_contracts::job::budget::{Amount, Dimension};
+use anthill_contracts::job::budget::Dimension;
 use anthill_contracts::job::bundle::Run;
 use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::NodeKind;
 use anthill_contracts::job::step::{StepRecord, TASK_AT_STEP_LIMIT};
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::job::wait::Wanted;
 use anthill_contracts::job::workspace::EDITS;
 
 use super::ending::{Closing, LeadState};
@@ -100,7 +99,7 @@ impl<B: Bugs> Lead<B> {
     pub(super) fn on_step_taken(
         &mut self,
         from: AgentKey,
-        mut step: StepRecord,
+        step: StepRecord,
         bodies: Vec<Blob>,
         edit: Option<Box<Blob>>,
     ) -> bool {
@@ -117,15 +116,6 @@ impl<B: Bugs> Lead<B> {
             return false;
         }
         let step_id = step.step_id;
-        let job = &self.record.job;
-        if job
-            .waits
-            .of(from.task_id, &job.tasks)
-            .is_some_and(|state| matches!(state.wait.wanted, Wanted::Parent(_)))
-        {
-            // The parent's relay task has paid for it.
-            step.cost = Amount::ZERO;
-        }
         self.record.outbox.blobs.extend(bodies);
         self.record.emit(JobEvent::StepRecorded {
             task_id: from.task_id,
@@ -229,7 +219,7 @@ impl<B: Bugs> Lead<B> {
         // A model continues its conversation to fix its work; a program runs again.
         let starts_over = self.role_of(task_id).is_some_and(|role| !role.is_model());
         if accepted {
-            self.merge_files();
+            self.merge_files(task_id);
             self.succeed(task_id, changes::accepted(&self.record.job, task_id));
         } else if round >= rounds_max || starts_over && forbids_retry(&self.record.job, task_id) {
             if !self.hand_on(task_id, ReasonCode::CriticRejected, &summary) {

@@ -67,6 +67,10 @@ impl<B: Bugs> Lead<B> {
                 self.succeed(task_id, None);
                 continue;
             }
+            if self.is_unconfirmed(task_id) {
+                self.park_relay(task_id);
+                continue;
+            }
             if self.spreads(task_id) {
                 self.children.queue.push_back(task_id);
                 continue;

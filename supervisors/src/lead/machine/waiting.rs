@@ -8,11 +8,13 @@ use std::collections::BTreeMap;
 use anthill_actors::agent::{AgentCommand, AgentKey, AgentKind};
 use anthill_actors::dispatch::{CallIntent, CallOrder};
 use anthill_actors::lead_tools::{LeadCall, Seconds};
+use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{TaskId, ToolCallId};
+use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::event::JobEvent;
-use anthill_contracts::job::wait::{Wait, WaitOutcome, Wanted};
+use anthill_contracts::job::wait::{LEAD_TOOLS, Wait, WaitOutcome, Wanted};
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
+use anthill_contracts::ports::tool::{ToolCall, ToolOutput, canonical_json};
 
 use super::artifacts::awaited;
 use super::coordination::{self, next_deadline};
@@ -61,7 +63,9 @@ impl<B: Bugs> Lead<B> {
     }
 
     /// Answers a call that the journal already has; false for any other.
-    pub(super) fn answers_again(&mut self, from: AgentKey, call_id: ToolCallId) -> bool {
+    pub(super) fn answers_again(&mut self, from: AgentKey, intent: &CallIntent) -> bool {
+        let call_id = intent.call_id;
+        self.adopt_outcome(from.task_id, intent);
         let job = &self.record.job;
         let is_known = job
             .waits
@@ -71,7 +75,7 @@ impl<B: Bugs> Lead<B> {
             // A queued delegation may have ended before its task reached it.
             self.record.may_end_waits = true;
             self.settle_waits();
-            let order = if self.refresh_copy(from.task_id) {
+            let order = if self.stale_copies.contains(&from.task_id) {
                 CallOrder::Stop
             } else {
                 self.order_of_wait(from.task_id)
@@ -79,6 +83,44 @@ impl<B: Bugs> Lead<B> {
             self.record.hold(LeadStep::Tell(from, AgentCommand::Call(order)));
         }
         is_known
+    }
+
+    fn request_of(&self, task_id: TaskId, intent: &CallIntent) -> Option<Digest> {
+        let is_of_program = !self.is_model(task_id)
+            && intent.own_step.is_none()
+            && LEAD_TOOLS.contains(&intent.call.tool.as_str());
+        is_of_program.then(|| {
+            Digest::of_parts([
+                intent.call.tool.as_bytes(),
+                canonical_json(&intent.call.args).as_bytes(),
+            ])
+        })
+    }
+
+    /// Gives a program's call the outcome that it got before the program was parked, if other calls have overtaken it since.
+    fn adopt_outcome(&mut self, task_id: TaskId, intent: &CallIntent) {
+        let job = &self.record.job;
+        let is_current = job
+            .waits
+            .of(task_id, &job.tasks)
+            .is_some_and(|state| state.wait.call_id == intent.call_id);
+        let earlier = self
+            .request_of(task_id, intent)
+            .filter(|_| !is_current)
+            .and_then(|request| job.waits.uncollected(task_id, request, &job.tasks));
+        if let Some((wanted, outcome)) =
+            earlier.and_then(|earlier| Some((earlier.wait.wanted.clone(), earlier.outcome.clone()?)))
+        {
+            self.record_wait((task_id, intent), wanted, None);
+            self.end_wait(
+                task_id,
+                WaitOutcome {
+                    held_until: None,
+                    spent: Amount::ZERO,
+                    ..outcome
+                },
+            );
+        }
     }
 
     pub(super) fn order_of_wait(&self, task_id: TaskId) -> CallOrder {
@@ -91,11 +133,10 @@ impl<B: Bugs> Lead<B> {
             return CallOrder::Stop;
         };
         let output = match (outcome.is_granted, outcome.body) {
+            (_, Some(output)) if matches!(wanted, Wanted::Parent(_)) => return CallOrder::Recorded(output),
             (false, _) => ToolOutput::failure(&outcome.text),
             (true, None) => ToolOutput::success(&outcome.text),
-            (true, Some(output)) if matches!(wanted, Wanted::Parent(_)) => {
-                return CallOrder::Recorded(output);
-            }
+
             (true, Some(_)) => ToolOutput {
                 note: Some(outcome.text.clone()),
                 ..ToolOutput::success("")
@@ -183,10 +224,10 @@ impl<B: Bugs> Lead<B> {
     fn start_waits(&mut self, from: AgentKey, intent: &CallIntent, call: LeadCall) -> Result<(), String> {
         let is_subtask = matches!(call, LeadCall::Delegate { .. });
         let beside = self.delegations_beside(from, intent);
-        self.start_wait((from.task_id, intent.call_id), call)?;
+        self.start_wait((from.task_id, intent), call)?;
         for (intent, call, ruling) in beside {
             // The agent gets the error when it reaches this call.
-            if self.start_wait((from.task_id, intent.call_id), call).is_err() {
+            if self.start_wait((from.task_id, &intent), call).is_err() {
                 break;
             }
             if ruling.rule.is_some() {
@@ -208,15 +249,15 @@ impl<B: Bugs> Lead<B> {
         Ok(())
     }
 
-    fn start_wait(&mut self, (task_id, call_id): (TaskId, ToolCallId), call: LeadCall) -> Result<(), String> {
-        let (wanted, wait_ms) = self.wanted((task_id, call_id), call)?;
-        self.record_wait((task_id, call_id), wanted, wait_ms);
+    fn start_wait(&mut self, (task_id, intent): (TaskId, &CallIntent), call: LeadCall) -> Result<(), String> {
+        let (wanted, wait_ms) = self.wanted((task_id, intent.call_id), call)?;
+        self.record_wait((task_id, intent), wanted, wait_ms);
         Ok(())
     }
 
     pub(super) fn record_wait(
         &mut self,
-        (task_id, call_id): (TaskId, ToolCallId),
+        (task_id, intent): (TaskId, &CallIntent),
         wanted: Wanted,
         wait_ms: Option<u64>,
     ) {
@@ -224,9 +265,10 @@ impl<B: Bugs> Lead<B> {
         self.record.emit(JobEvent::WaitStarted {
             wait: Box::new(Wait {
                 task_id,
-                call_id,
+                call_id: intent.call_id,
                 wanted,
                 until,
+                request: self.request_of(task_id, intent),
             }),
         });
     }

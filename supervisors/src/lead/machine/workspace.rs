@@ -10,97 +10,37 @@ use anthill_actors::agent::{AgentEvent, AgentFailure, AgentKey, AgentReport, Mer
 use anthill_actors::worker::Made;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::id::TaskId;
-use anthill_contracts::job::artifact::ArtifactVersion;
 use anthill_contracts::job::bundle::role_of_tool;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::{NodeKind, PlanNode};
-use anthill_contracts::job::state::{APPLYING, TaskCopy, WorkspaceState};
+use anthill_contracts::job::state::{APPLYING, JobState, TaskCopy, WorkspaceState};
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::job::workspace::{APPLY_TOOL, CHANGES, EDITS, PATCH};
 
 use super::messages::{Cx, LeadStep};
-use super::parts::root_of;
 use super::phases::TaskPhase;
 use super::{Bugs, Lead};
+
+/// Returns a task's copy as its agents open it.
+pub(super) fn copy_of(job: &JobState, task_id: TaskId) -> Option<TaskCopy> {
+    let own = job.workspace.copy(task_id)?.clone();
+    let upstream = job
+        .parent_of(task_id)
+        .and_then(|parent| copy_of(job, parent))
+        .map(Box::new);
+    Some(TaskCopy { upstream, ..own })
+}
 
 impl<B: Bugs> Lead<B> {
     /// Records the next version of an owner's changes, or of the patch.
     pub(super) fn record_files(&mut self, owner: TaskId, name: &str, body: Blob) {
         let version = Arc::new(self.record.job.workspace.next_version(owner, name, &body));
         self.record.outbox.blobs.push(body);
-        self.record_version(version);
-    }
 
-    fn record_version(&mut self, version: Arc<ArtifactVersion>) {
         self.record.emit(JobEvent::WorkspaceChanged {
             version: Arc::clone(&version),
         });
         self.record.hold(LeadStep::ShowVersion(version));
-    }
-
-    /// Whether a subtask, or one below it, may change the workspace.
-    pub(super) fn edits_workspace(&self, subtask: &PlanNode) -> bool {
-        let bundle = self.roles.bundle();
-        self.record.job.has_workspace()
-            && bundle
-                .with_delegates(subtask.role.as_deref())
-                .into_iter()
-                .filter_map(|name| bundle.role(name))
-                .any(|role| bundle.needs_workspace(role))
-    }
-
-    /// Merges a task's changes so that its subtask starts from them, or returns why it cannot delegate.
-    pub(super) fn share_copy(&mut self, task_id: TaskId) -> Result<(), String> {
-        let job = &self.record.job;
-        let copy = job.workspace.copy(task_id).cloned().unwrap_or_default();
-        let is_attempt = job
-            .node_of(root_of(job, task_id))
-            .is_some_and(|(_, node)| node.part.is_some());
-        if is_attempt || !copy.edits.is_empty() && copy.merges != job.workspace.merges {
-            return Err(
-                "a subtask would edit another copy of the workspace than yours: do this yourself".to_owned(),
-            );
-        }
-        let owner = WorkspaceState::owner(job.job_id);
-        for body in &copy.edits {
-            let workspace = &self.record.job.workspace;
-            let bytes = workspace
-                .versions()
-                .find(|edit| edit.body == *body)
-                .map_or(0, |edit| edit.bytes);
-            let next = workspace.next_version(owner, CHANGES, &Blob::new(Vec::new()));
-            self.record_version(Arc::new(ArtifactVersion {
-                body: *body,
-                bytes,
-                ..next
-            }));
-        }
-        if !copy.edits.is_empty() {
-            let onto = self.record.job.workspace.merges;
-            self.record.emit(JobEvent::WorkspaceRebased { task_id, onto });
-        }
-        Ok(())
-    }
-
-    /// Gives a task the changes of its subtask that has ended. Returns whether its agent has to open the copy again.
-    pub(super) fn refresh_copy(&mut self, task_id: TaskId) -> bool {
-        let job = &self.record.job;
-        let onto = job.workspace.merges;
-        let ended = job
-            .waits
-            .of(task_id, &job.tasks)
-            .filter(|state| state.outcome.is_some());
-        let is_behind = job
-            .workspace
-            .copy(task_id)
-            .is_some_and(|copy| copy.edits.is_empty() && copy.merges != onto)
-            && ended
-                .and_then(|state| job.plan.as_ref()?.node(state.wait.subtask()?))
-                .is_some_and(|subtask| self.edits_workspace(subtask));
-        if is_behind {
-            self.record.emit(JobEvent::WorkspaceRebased { task_id, onto });
-        }
-        is_behind
     }
 
     /// Whether a task has changes that must be merged before it ends.
@@ -116,13 +56,19 @@ impl<B: Bugs> Lead<B> {
         let (task_id, MergedCopy { onto, changes }) = (from.task_id, copy);
         let is_accepted = !matches!(&verdict, AgentEvent::Reviewed { review } if !review.accepted());
         let workspace = &self.record.job.workspace;
-        if is_accepted && changes.is_some() && onto != workspace.merges {
+        if is_accepted && changes.is_some() && onto != workspace.newest(self.record.job.parent_of(task_id)) {
             self.phases.let_go(from);
             return self.start_critic(from);
         }
         let edits = changes.iter().map(Blob::digest).collect();
         // A worker that has to fix its work must see the files that were checked.
-        if workspace.copy(task_id) != Some(&TaskCopy { merges: onto, edits }) {
+        if workspace.copy(task_id)
+            != Some(&TaskCopy {
+                merges: onto,
+                edits,
+                upstream: None,
+            })
+        {
             self.record.emit(JobEvent::WorkspaceRebased { task_id, onto });
             changes
                 .clone()
@@ -134,10 +80,18 @@ impl<B: Bugs> Lead<B> {
         self.merging = None;
     }
 
-    /// Merges the changes of the task whose review is being accepted.
-    pub(super) fn merge_files(&mut self) {
-        if let Some(changes) = self.merging.take() {
-            self.record_files(WorkspaceState::owner(self.record.job.job_id), CHANGES, changes);
+    /// Merges the changes of the task whose review is being accepted. A subtask's become edits of its parent.
+    pub(super) fn merge_files(&mut self, task_id: TaskId) {
+        let Some(changes) = self.merging.take() else {
+            return;
+        };
+        match self.record.job.parent_of(task_id) {
+            None => self.record_files(WorkspaceState::owner(self.record.job.job_id), CHANGES, changes),
+            Some(parent) if self.is_awaited(task_id) => {
+                self.record_files(parent, EDITS, changes);
+                self.stale_copies.insert(parent);
+            }
+            Some(_) => {}
         }
     }
 

@@ -14,8 +14,17 @@ use super::books::{self, Books, TOKENS, TOOLS};
 
 const ACTIONS: usize = 16;
 
-/// The plan of every other seed, in which the clerk works in a child job.
-const TREE: &str = r#"nodes = [{ id = "work", kind = "map", role = "clerk", items = ["order"] }]"#;
+/// The lead that every other seed has, under which the clerk works in a child job.
+const LEAD: [(&str, &str); 2] = [
+    (
+        "roles/lead.md",
+        "---\nanthill: {input: none, delegates: [clerk], run: {program: [sh, programs/lead]}}\n---\n",
+    ),
+    (
+        "programs/lead",
+        r#"read -r _; echo '{"tool":{"name":"delegate","args":{"task":"All."}}}'; read -r _; echo '{"finish":"Done."}'"#,
+    ),
+];
 
 /// Most commands that a failure lists.
 const STORY_LINES_MAX: usize = 60;
@@ -71,7 +80,6 @@ impl Sequence {
         let world = ModelServer::start(move |call| books::respond(&shared, call));
         let budget = tokens_left
             .map(|tokens| format!("[serve.tenants.default]\nbudget.month.tokens_out = {tokens}\n"));
-        let input = if seed % 2 == 1 { "item" } else { "none" };
         let place = || {
             let place = crate::cli::workplace();
             let url = world.url();
@@ -83,13 +91,13 @@ impl Sequence {
             };
             for shop in ["shop", "next"] {
                 let role = format!(
-                    "---\ntools: [pay, ship]\nanthill: {{input: {input}, output: text, spread: true}}\n---\nYou work at {shop}.\n"
+                    "---\ntools: [pay, ship]\nanthill: {{input: none, output: text, spread: true}}\n---\nYou work at {shop}.\n"
                 );
                 place.write(format!("{shop}/bundle.toml"), "name = \"shop\"\n");
                 place.write(format!("{shop}/contracts/any.json"), r#"{"type": "object"}"#);
                 place.write(format!("{shop}/roles/clerk.md"), role);
-                if seed % 2 == 1 {
-                    place.write(format!("{shop}/plans/tree.toml"), TREE);
+                for (path, text) in LEAD.iter().filter(|_| seed % 2 == 1) {
+                    place.write(format!("{shop}/{path}"), text);
                 }
                 place.write(
                     format!("{shop}/tools/pay.toml"),

@@ -10,6 +10,8 @@ use crate::id::TaskId;
 use crate::job::budget::Amount;
 use crate::job::child::{Child, ChildPhase, ParentTask, RelayedCall};
 use crate::job::step::StepRecord;
+use crate::job::task::TaskStatus;
+use crate::ports::clock::Timestamp;
 
 /// The state of a job's children.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -22,12 +24,25 @@ pub struct Children {
     pub relays: BTreeMap<TaskId, BTreeMap<TaskId, TaskId>>,
     /// The latest call of each relay task, and the number of the step that makes it.
     calls: BTreeMap<TaskId, (Arc<RelayedCall>, usize)>,
+    /// The number of subtasks in all children, and of those that have succeeded.
+    subtasks: (u64, u64),
 }
 
 impl Children {
     /// Returns the latest call of a relay task; `None` for any other task.
     pub fn call_of(&self, relay: TaskId) -> Option<&Arc<RelayedCall>> {
         self.calls.get(&relay).map(|(call, _)| call)
+    }
+
+    /// Returns the time at which a task's paused child has to resume, to cancel a subtask.
+    pub fn deadline(&self, task_id: TaskId) -> Option<Timestamp> {
+        let ChildPhase::Paused(relays) = &self.of.get(&task_id)?.phase else {
+            return None;
+        };
+        relays
+            .iter()
+            .filter_map(|relay| self.call_of(*relay)?.until)
+            .min()
     }
 
     /// Returns what a child has spent beyond what is recorded of it.
@@ -49,22 +64,43 @@ impl JobState {
         self.provenance.as_ref()?.parent.as_ref()
     }
 
+    /// Returns the number of tasks in its tree that count, and of those that have succeeded. Skipped tasks and relay tasks do not.
+    pub fn task_counts(&self) -> (u64, u64) {
+        let relays = self.children.calls.keys().map(|relay| self.tasks[relay].status);
+        let all = self.tasks.len()
+            - self.skipped()
+            - relays
+                .clone()
+                .filter(|status| *status != TaskStatus::Skipped)
+                .count();
+        let succeeded = self.succeeded - relays.filter(|status| *status == TaskStatus::Succeeded).count();
+        (
+            all as u64 + self.children.subtasks.0,
+            succeeded as u64 + self.children.subtasks.1,
+        )
+    }
+
     /// Returns the step in which a relay task has made its latest call.
     pub fn relayed_step(&self, relay: TaskId) -> Option<&StepRecord> {
         let (_, seq) = self.children.calls.get(&relay)?;
         self.tasks.get(&relay)?.steps.get(*seq)
     }
 
+    /// Whether a relay task serves the latest run of its caller, in a child that has not ended.
+    pub fn is_current_relay(&self, relay: TaskId) -> bool {
+        let current = || {
+            self.children
+                .relays
+                .get(&self.parent_of(relay)?)?
+                .get(&self.children.call_of(relay)?.caller)
+        };
+        current() == Some(&relay)
+    }
+
     /// Whether a relay task waits for its caller's next call, or a task's child for its relay tasks.
     pub(super) fn awaits_relay(&self, task_id: TaskId) -> bool {
-        if let Some(call) = self.children.call_of(task_id) {
-            let current = || {
-                self.children
-                    .relays
-                    .get(&self.node_of(task_id)?.1.parent()?)?
-                    .get(&call.caller)
-            };
-            return self.relayed_step(task_id).is_some() && current() == Some(&task_id);
+        if self.relayed_step(task_id).is_some() {
+            return self.is_current_relay(task_id);
         }
         let phase = self.children.of.get(&task_id).map(|child| &child.phase);
         matches!(phase, Some(ChildPhase::Paused(relays))
@@ -73,7 +109,13 @@ impl JobState {
 
     pub(super) fn change_child(&mut self, task_id: TaskId, child: &Arc<Child>) -> usize {
         let position = self.spend(task_id, self.children.uncharged(task_id, child));
-        self.children.of.insert(task_id, Arc::clone(child));
+        let before = self.children.of.insert(task_id, Arc::clone(child));
+        let before = before.map_or((0, 0), |before| before.usage.subtasks);
+        let (all, succeeded) = self.children.subtasks;
+        self.children.subtasks = (
+            all + child.usage.subtasks.0 - before.0,
+            succeeded + child.usage.subtasks.1 - before.1,
+        );
         for warning in &child.usage.warnings {
             self.warn(warning.clone());
         }
@@ -88,7 +130,7 @@ impl JobState {
     }
 
     pub(super) fn relay_call(&mut self, relay: TaskId, call: &Arc<RelayedCall>) {
-        let Some(parent) = self.node_of(relay).and_then(|(_, node)| node.parent()) else {
+        let Some(parent) = self.parent_of(relay) else {
             return;
         };
         self.children

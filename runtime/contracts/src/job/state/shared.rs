@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::id::{JobId, TaskId, ToolCallId};
 use crate::job::artifact::ArtifactVersion;
 use crate::job::event::JobEvent;
+use crate::job::wait::Wanted;
 
 /// The state of a job's shared artifacts.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -55,6 +56,16 @@ impl SharedArtifacts {
                 splice.apply(&mut artifact.text);
                 artifact.versions.push(Arc::clone(version));
                 self.note_author(version);
+            }
+            JobEvent::WaitStarted { wait } => {
+                if let Wanted::EarlierChange { key, position } = wait.wanted
+                    && let Some(author) = self
+                        .authors
+                        .get_mut(&key)
+                        .and_then(|authors| authors.get_mut(position))
+                {
+                    *author = (wait.task_id, self.restarts);
+                }
             }
             JobEvent::ArtifactPosted { version, .. } => self.note_author(version),
             JobEvent::TaskReopened { task_id, .. }

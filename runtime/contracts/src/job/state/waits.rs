@@ -3,16 +3,18 @@
 //! All of them belong to one conversation of a task. A crash keeps that conversation, so it changes nothing here. A task that ends
 //! or starts over loses its waits and its locks without an event.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
 use super::Tasks;
+use crate::digest::Digest;
 use crate::id::TaskId;
 use crate::job::budget::Amount;
 use crate::job::step::{StepKind, StepRecord};
 use crate::job::wait::{Wait, WaitOutcome, Wanted};
 use crate::ports::clock::Timestamp;
+use crate::ports::tool::EffectClass;
 
 /// The state of a job's waiting calls.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,9 +30,12 @@ pub struct Waits {
     /// The delegations that follow each task's current one. Their subtasks run already.
     #[serde(default)]
     queued: BTreeMap<TaskId, VecDeque<WaitState>>,
-    /// The tasks that have asked the parent job for an irreversible call.
+    /// The writes that the parent job has made or may make for each task.
     #[serde(default)]
-    pub irreversible: BTreeSet<TaskId>,
+    pub relayed_writes: BTreeMap<TaskId, Vec<EffectClass>>,
+    /// The calls of programs whose outcomes were not collected before the next call of their task.
+    #[serde(default)]
+    overtaken: Vec<WaitState>,
 }
 
 /// A call and its outcome.
@@ -96,6 +101,15 @@ impl Waits {
         (Conversation::of(task_id, tasks) == Some(state.by)).then_some(state)
     }
 
+    /// Returns a task's equal call whose outcome it has not recorded.
+    pub fn uncollected(&self, task_id: TaskId, request: Digest, tasks: &Tasks) -> Option<&WaitState> {
+        let mut calls = self.overtaken.iter().chain(self.calls.get(&task_id));
+        calls.find(|call| {
+            (call.wait.task_id, call.wait.request) == (task_id, Some(request))
+                && Conversation::of(task_id, tasks) == Some(call.by)
+        })
+    }
+
     /// Returns the calls without an outcome, the oldest first.
     pub fn open(&self, tasks: &Tasks) -> Vec<&Wait> {
         let states = self.calls.keys().filter_map(|task_id| self.of(*task_id, tasks));
@@ -156,8 +170,13 @@ impl Waits {
                 ballots.cast.entry(wait.task_id).or_insert_with(|| choice.clone());
             }
         }
-        if matches!(&wait.wanted, Wanted::Parent(call) if call.is_irreversible) {
-            self.irreversible.insert(wait.task_id);
+        if let Wanted::Parent(call) = &wait.wanted
+            && call.effect.writes()
+        {
+            self.relayed_writes
+                .entry(wait.task_id)
+                .or_default()
+                .push(call.effect);
         }
         self.arrivals += 1;
         let state = WaitState {
@@ -171,7 +190,13 @@ impl Waits {
             self.queued.entry(wait.task_id).or_default().push_back(state);
         } else {
             self.queued.remove(&wait.task_id);
-            self.calls.insert(wait.task_id, state);
+            let before = self.calls.insert(wait.task_id, state);
+            self.overtaken
+                .extend(before.filter(|before| before.wait.request.is_some() && before.outcome.is_some()));
+            self.overtaken.retain(|other| {
+                Conversation::of(other.wait.task_id, tasks) == Some(other.by)
+                    && (other.wait.task_id, other.wait.request) != (wait.task_id, wait.request)
+            });
         }
     }
 
@@ -191,6 +216,9 @@ impl Waits {
                 self.locks.extend(grant.map(|grant| (name.clone(), grant)));
             }
             Wanted::Leader { name, .. } => self.leaders.extend(grant.map(|grant| (name.clone(), grant))),
+            Wanted::Parent(call) if call.effect.writes() && !outcome.is_granted => {
+                self.relayed_writes.entry(task_id).or_default().pop();
+            }
             Wanted::Subtask { .. } => {
                 let spent = self.delegated(task_id, tasks).plus(outcome.spent);
                 self.delegated.insert(task_id, (by.0, spent));

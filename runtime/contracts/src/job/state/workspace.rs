@@ -33,9 +33,21 @@ pub struct TaskCopy {
     pub merges: u32,
     /// The task's own changes since then, in order.
     pub edits: Vec<Digest>,
+    /// For a subtask's agent: its parent's copy, whose merges and edits together take the place of the job's merges.
+    #[serde(skip)]
+    pub upstream: Option<Box<Self>>,
 }
 
 impl WorkspaceState {
+    /// Returns the number of changes in what a task with this parent merges into: the parent's copy, or else the job's.
+    pub fn newest(&self, parent: Option<TaskId>) -> u32 {
+        let copy = parent.and_then(|parent| self.copy(parent));
+        copy.map_or(self.merges, |copy| {
+            copy.merges
+                .saturating_add(u32::try_from(copy.edits.len()).unwrap_or(u32::MAX))
+        })
+    }
+
     /// Returns the owner of the merged changes and of the patch. No task has this id.
     pub fn owner(job_id: JobId) -> TaskId {
         TaskId::derive(job_id, "#workspace", None)
@@ -90,15 +102,22 @@ impl WorkspaceState {
     }
 
     /// Gives a task that starts a copy of the current state, unless it has one.
-    pub(super) fn start(&mut self, task_id: TaskId) {
+    pub(super) fn start(&mut self, task_id: TaskId, parent: Option<TaskId>) {
         if !self.copies.contains_key(&task_id) {
-            self.rebase(task_id, self.merges);
+            self.rebase(task_id, self.newest(parent));
         }
     }
 
     pub(super) fn rebase(&mut self, task_id: TaskId, merges: u32) {
         let edits = Vec::new();
-        self.copies.insert(task_id, TaskCopy { merges, edits });
+        self.copies.insert(
+            task_id,
+            TaskCopy {
+                merges,
+                edits,
+                upstream: None,
+            },
+        );
     }
 
     /// Discards the copy of a task that starts over: its next agent knows nothing of those changes.

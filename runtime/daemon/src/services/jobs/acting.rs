@@ -304,7 +304,7 @@ impl Acting {
         logging: impl Future<Output = Result<Asked, UserError>>,
     ) -> Result<Option<JobEnd>, UserError> {
         self.wall.pass(job_id).await?;
-        if job_id.is_child() && change != Change::Cancel {
+        if job_id.is_child() {
             return Err(of_child(&self.wall.row(job_id).await?));
         }
         // A lead that lets calls end before it pauses takes its time, and meanwhile others may want to cancel the job.
@@ -485,7 +485,7 @@ fn is_judged(task: &TaskRow) -> bool {
 }
 
 /// Returns the error for a request that only a child's parent takes.
-pub(super) fn of_child(child: &JobRow) -> UserError {
+fn of_child(child: &JobRow) -> UserError {
     let parent = child
         .parent()
         .map(|parent| parent.to_string())

@@ -107,10 +107,13 @@ impl JobService {
     async fn apply_order(&self, mut order: ChildOrder) -> Result<(), UserError> {
         let job_id = order.job_id;
         let answers = std::mem::take(&mut order.answers);
+        let pauses = order.pauses;
         if order.limits.is_none() || !self.shared.node.is_leading(job_id) {
             self.start_or_cancel(order).await?;
         }
-        if !answers.is_empty() {
+        if pauses {
+            self.shared.node.tell(job_id, JobRequest::PauseWithParent).await?;
+        } else if !answers.is_empty() {
             self.shared
                 .node
                 .tell(job_id, JobRequest::Relayed(answers))

@@ -61,7 +61,12 @@ impl Leads {
             Self::Other(is_held, _)
                 if rows.iter().any(|row| row.status == JobStatus::Running) && is_held() =>
             {
-                newest_running(store).await?.into_iter().collect()
+                let newest = newest_running(store).await?;
+                let running = rows.iter().filter(|row| row.status == JobStatus::Running);
+                running
+                    .filter(|row| row.parent().or(Some(row.job_id)) == newest)
+                    .map(|row| row.job_id)
+                    .collect()
             }
             Self::Other(..) => BTreeSet::new(),
         };
@@ -200,7 +205,7 @@ async fn newest_running(store: &dyn Store) -> Result<Option<JobId>, StoreError> 
         filter.before = next.map(|job| job.job_id);
         newest = newest.into_iter().chain(page).max_by_key(|job| job.updated_at);
         if filter.before.is_none() {
-            return Ok(newest.map(|job| job.job_id));
+            return Ok(newest.map(|job| job.parent().unwrap_or(job.job_id)));
         }
     }
 }

@@ -145,5 +145,5 @@ class AsyncTask(_BaseTask):
 
 
 def value_of(task: Task | AsyncTask) -> Any:
-    """Returns what a handler works on: the job's goal, unless its role has another input."""
-    return task.goal if task.input["kind"] == "goal" else task.input
+    """Returns what a handler works on: its subtask or the job's goal, unless its role has another input."""
+    return task.description["task"].get("subtask", task.goal) if task.input["kind"] == "goal" else task.input

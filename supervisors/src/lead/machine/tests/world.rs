@@ -351,6 +351,7 @@ impl World {
             | LeadStep::Reply(_)
             | LeadStep::StopWaiting(_)
             | LeadStep::StopAgent(_)
+            | LeadStep::Child(_)
             | LeadStep::MakePatch { .. }
             | LeadStep::End => {}
         }

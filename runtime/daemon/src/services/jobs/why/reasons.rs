@@ -189,6 +189,16 @@ impl Facts {
     }
 
     fn in_the_way(&self) -> Vec<Reason> {
+        if let Some(parent) = self.job.parent().filter(|_| !matches!(self.led, Led::Now)) {
+            let remedy = Some(format!("`anthill job why {parent}`"));
+            return vec![Reason {
+                remedy,
+                ..told(
+                    Kind::Work,
+                    format!("it is a child job, and waits for {parent} to resume it"),
+                )
+            }];
+        }
         let hold = self.outlook.as_ref().and_then(|outlook| outlook.hold.as_ref());
         let mut reasons: Vec<Reason> = hold.map(|hold| self.of_hold(hold)).into_iter().collect();
         match &self.led {

@@ -12,7 +12,7 @@ from multiprocessing.pool import ThreadPool
 from typing import Any, TypeVar
 
 from .._run import Run, Scope, open_steps, scope
-from .queues import follow_queues
+from .queues import check_reader, senders, watch_queues
 from .tools import Tools, wrapped
 
 T = TypeVar("T")
@@ -45,7 +45,8 @@ def owner_of(stand_in: object) -> Run | None:
 
 
 def note_outside() -> None:
-    """Notes that an agent runs outside any task. It cannot be told from one that a task has sent by other means."""
+    """Checks an agent that runs without a stand-in. Outside any task, it cannot be told from one that a task sent."""
+    check_reader(_run_of_caller())
     if wrapped and not _run_of_caller():
         _warn_of_escape()
 
@@ -63,18 +64,22 @@ def _warn_of_escape() -> None:
 def entering(run: Run | None) -> Iterator[None]:
     """Runs an agent for this run, or else for the caller's. It then stops with that run, even in a loose thread."""
     found = scope.get()
-    if is_presumed := not run:
+    is_presumed = not run and bool(found and (found.is_loose or found.is_presumed))
+    if not run:
         note_outside()
-    if not (run := run or _run_of_caller()) or (found and found.run is run and not found.is_loose):
+    run = run or _run_of_caller()
+    if not run or (found and found.run is run and not found.is_loose and not senders.get()):
         yield
         return
     token = scope.set(Scope(run, found.steps if found and found.run is run else (), is_presumed=is_presumed))
+    earlier = senders.set(frozenset())
     try:
         yield
     finally:
         # A generator may be closed in another context.
         with contextlib.suppress(ValueError):
             scope.reset(token)
+            senders.reset(earlier)
 
 
 def entry(owner: type, name: str, find: Callable[..., Run | None] = lambda self, *_, **__: owner_of(self)) -> None:
@@ -132,7 +137,7 @@ def hook(owner: Any, name: str, otherwise: Callable[[], None] = lambda: None) ->
 def follow_threads() -> None:
     """Makes work that a task gives to another thread belong to that task. asyncio and anyio do that themselves."""
 
-    follow_queues()
+    watch_queues()
     submit: Any = ThreadPoolExecutor.submit
     start: Any = threading.Thread.start
 

@@ -1,73 +1,74 @@
-"""Follows a task through a queue: the reader of its item works for it, until that reader takes another item."""
+"""Finds the readers of queues that may be working for a task, so that an agent does not run there unrecorded.
+
+Which item such a reader works on cannot be known: it may take a batch, or read several queues. So its agent is rejected
+and not attributed to a task.
+"""
 
 import asyncio
 import functools
 import queue
 import threading
-from collections import deque
+import weakref
 from contextvars import ContextVar
 from typing import Any
 
-from .._run import Scope, scope
+from .._errors import PermanentError
+from .._run import Run, scope
 
-# The attribute of a queue that has the senders of its items, by the `id` of each item. It is None for a queue that a
-# task's own code reads, such as a pool of connections, whose items are not work.
+# The attribute of a queue that has the tasks which have sent its items, by the `id` of each item.
 _SENDERS = "_anthill_senders"
+_QUEUES_MAX = 16
 
-# The queue from which the caller has taken a task's item, and its scope before that.
-_reading: ContextVar[tuple[object, Scope | None] | None] = ContextVar("anthill_reading", default=None)
-
-
-def follow_queues() -> None:
-    for module, items in (queue, "queue"), (asyncio, "_queue"):
-        for name in "Queue", "PriorityQueue":
-            _follow(getattr(module, name), items)
+#: The tasks whose items the caller has taken, each with the `id` of the queue.
+senders: ContextVar[frozenset[tuple[int, Run]]] = ContextVar("anthill_senders", default=frozenset())
+# The queues that the caller has read last. If it puts something into one, that is a pool.
+_read: ContextVar[tuple[weakref.ref[Any], ...]] = ContextVar("anthill_queues", default=())
 
 
-def _follow(kind: Any, items: str) -> None:
+def check_reader(own: Run | None) -> None:
+    """Raises PermanentError if the caller may be working for another task than its own."""
+    if any(run is not own and not run.has_finished for _, run in senders.get()):
+        raise PermanentError(
+            "this code has taken a task's item from a queue, so its agent cannot be recorded; send the stand-in that "
+            "`task.wrap` returns through the queue, and run that"
+        )
+
+
+def watch_queues() -> None:
+    for kind in queue.Queue, queue.PriorityQueue, asyncio.Queue, asyncio.PriorityQueue:
+        _watch(kind)
+
+
+def _watch(kind: Any) -> None:
     """Hooks the methods that subclasses override. They run under the queue's lock, also for a reader that waits."""
     put = kind._put
     get = kind._get
 
     @functools.wraps(put)
-    def put_for_task(self: Any, item: object) -> None:
-        found = scope.get()
-        sender = Scope(found.run, found.steps, is_loose=True) if found and found.run.tools else None
-        if sender and _SENDERS not in vars(self):
-            vars(self)[_SENDERS] = {}
-            for earlier in getattr(self, items):
-                _note(self, earlier, None)
+    def put_noting_sender(self: Any, item: object) -> None:
         put(self, item)
-        if vars(self).get(_SENDERS) is not None:
-            _note(self, item, sender)
+        if (found := scope.get()) and found.run.tools and weakref.ref(self) not in _read.get():
+            vars(self).setdefault(_SENDERS, {}).setdefault(id(item), []).append(found.run)
 
     @functools.wraps(get)
-    def get_for_task(self: Any) -> Any:
+    def get_noting_sender(self: Any) -> Any:
         item = get(self)
-        if (found := scope.get()) and not found.is_loose:
-            vars(self)[_SENDERS] = None
-        elif senders := (vars(self).get(_SENDERS) or {}).get(id(item)):
-            sender = senders.popleft()
-            if not senders:
-                del vars(self)[_SENDERS][id(item)]
-            # The main thread is the application, which reads a task's results.
-            if isinstance(self, asyncio.Queue) or threading.current_thread() is not threading.main_thread():
-                _work_for(sender, self)
+        if weakref.ref(self) not in _read.get():
+            _read.set((weakref.ref(self), *_read.get()[:_QUEUES_MAX]))
+        if _SENDERS in vars(self):
+            _note_taken(self, item)
         return item
 
-    kind._put = put_for_task
-    kind._get = get_for_task
+    kind._put = put_noting_sender
+    kind._get = get_noting_sender
 
 
-def _note(channel: Any, item: object, sender: Scope | None) -> None:
-    vars(channel)[_SENDERS].setdefault(id(item), deque()).append(sender)
-
-
-def _work_for(sender: Scope | None, channel: object) -> None:
-    found = scope.get()
-    source, before = _reading.get() or (channel, found)
-    # A reader that works on an item may use other queues.
-    if source is not channel and found and not found.run.has_ended:
-        return
-    _reading.set((channel, before) if sender else None)
-    scope.set(sender or before)
+def _note_taken(channel: object, item: object) -> None:
+    runs = vars(channel)[_SENDERS].pop(id(item), [])
+    if runs[1:]:
+        vars(channel)[_SENDERS][id(item)] = runs[1:]
+    # The main thread is the application, which reads a task's results.
+    if isinstance(channel, asyncio.Queue) or threading.current_thread() is not threading.main_thread():
+        # An item from outside any task ends the work on that queue's earlier ones.
+        kept = {(key, run) for key, run in senders.get() if not run.has_ended and (runs or key != id(channel))}
+        senders.set(frozenset(kept | {(id(channel), run) for run in runs[:1]}))
