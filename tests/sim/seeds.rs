@@ -242,7 +242,12 @@ pub(crate) fn explore<T: Default + Send>(
     seeds: u64,
     play: impl Fn(u64, &mut T) -> Result<(), Breach> + Sync,
 ) -> Vec<T> {
-    let (wanted, stop) = (wanted(), AtomicBool::new(false));
+    let mut wanted = wanted();
+    if let Some(seed) = wanted.only {
+        wanted.from = seed;
+        wanted.seeds = Some(1);
+    }
+    let stop = AtomicBool::new(false);
     let shares = std::thread::scope(|scope| {
         let start = |thread: u64| {
             let (name, stop, play) = (format!("sim-{thread}"), &stop, &play);

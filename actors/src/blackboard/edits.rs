@@ -45,6 +45,11 @@ impl ArtifactText<'_> {
         )
     }
 
+    /// Whether the result of an edit is still there, and nothing else is left for it to replace.
+    pub fn has_edit(&self, old: &str, new: &str) -> bool {
+        self.text.contains(new) && (old.is_empty() || !self.text.contains(old) || new.contains(old))
+    }
+
     /// Returns a sentence with its schema, if it has one.
     pub fn contract(&self) -> String {
         self.schema

@@ -123,7 +123,7 @@ fn what_both_have_changed_is_told_and_not_guessed() {
                 json!({"l": [1], "n": 1}),
                 json!({"l": [2], "n": 1}),
             ],
-            "to a list, and to a number that may count its entries",
+            "to a list or text, and to a number that may count its entries",
         ),
         ([json!([]), json!([1]), json!([1, 2])], "as a whole"),
         (

@@ -367,3 +367,36 @@ async fn the_model_is_told_why_a_check_has_rejected_its_agent() {
     assert_eq!(runtime.job(job_id).output().await, Ok("please\n".to_owned()));
     runtime.shutdown().await.expect("it stops");
 }
+
+#[tokio::test]
+async fn rust_agents_delegate_and_are_delegated_to() {
+    let place = workplace();
+    place.write(
+        "b/lead.md",
+        "---\nanthill: {run: {worker: {}}, input: none, output: json, delegates: [clerk]}\n---\n",
+    );
+    place.write(
+        "b/clerk.md",
+        "---\nanthill: {run: {worker: {}}, input: none, output: json}\n---\n",
+    );
+    let lead = |context: Context, _: String| async move {
+        let calls = ["a", "bb", "ccc"].map(|task| context.tool::<usize>("delegate", json!({ "task": task })));
+        try_join_all(calls).await
+    };
+    let clerk = |_: Context, task: String| async move { Ok(task.len()) };
+    let runtime = builder(&place, None)
+        .agent("lead", lead)
+        .agent("clerk", clerk)
+        .start()
+        .await
+        .expect("it starts");
+    let spec = serde_json::from_value(json!({ "name": "job", "goal": "Count.", "bundle": place.path("b") }))
+        .expect("a job");
+    let job_id = runtime
+        .control()
+        .submit(Submission { spec, key: None })
+        .await
+        .expect("it is accepted");
+    assert_eq!(runtime.job(job_id).output().await, Ok([1, 2, 3]));
+    runtime.shutdown().await.expect("it stops");
+}

@@ -289,3 +289,67 @@ echo '{"finish":"done"}'
     let job = &team.show()["job"];
     assert_eq!((&job["tasks"], &job["tasks_succeeded"]), (&json!(6), &json!(6)));
 }
+
+#[test]
+fn an_edit_that_was_reverted_is_made_again_after_a_restart() {
+    let runs = AtomicUsize::new(0);
+    let team = team_of(parts(1), move |call| {
+        runs.fetch_add(usize::from(call.tool_outcomes().is_empty()), Ordering::SeqCst);
+        match runs.load(Ordering::SeqCst) {
+            1 => script(
+                call,
+                &[
+                    edit(0, "", "a open"),
+                    edit(1, "open", "done"),
+                    edit(2, "done", "open"),
+                    edit(3, "a", "ab"),
+                ],
+            ),
+            _ => script(call, &[edit(4, "open", "done"), edit(5, "a", "ab")]),
+        }
+    });
+    team.role("helper", TOOLS, &format!("{CHECKED}, rounds: 0, restarts: 1"))
+        .result();
+    assert_eq!(log(&team).trim(), "ab done");
+}
+
+#[test]
+fn many_subtasks_merge_their_files_at_once() {
+    let team = team_of(parts(10), |call| {
+        script(
+            call,
+            &[("write_file", json!({ "path": part(call), "content": "made" }))],
+        )
+    });
+    team.place.write("project/old.txt", "old\n");
+    team.role("helper", "write_file", "")
+        .job("workspace = true\ninputs = [{ path = \"project\" }]")
+        .result();
+    assert_eq!(
+        team.place
+            .run([
+                "artifact",
+                "show",
+                "job",
+                anthill_contracts::job::workspace::PATCH
+            ])
+            .ok()
+            .matches("+made")
+            .count(),
+        10
+    );
+}
+
+#[test]
+fn a_job_has_a_limited_number_of_shared_artifacts() {
+    let team = alone(
+        (0..65)
+            .map(|number| append(&format!("log{number}"), "x"))
+            .collect(),
+    );
+    let result = team.job("work.steps_per_task_max = 200").result();
+    assert!(
+        result.contains("`log63`") && result.ends_with("64 shared artifacts: use one of them"),
+        "{result}"
+    );
+}

@@ -262,3 +262,32 @@ fn a_write_that_is_approved_after_its_callers_deadline_is_not_sent() {
     assert_eq!(team.show()["job"]["status"], "succeeded");
     assert!(team.events("effect_prepared").is_empty());
 }
+
+#[test]
+fn a_providers_error_in_a_child_pauses_the_tree_until_the_parent_is_resumed() {
+    let is_down = Arc::new(AtomicBool::new(true));
+    let seen = Arc::clone(&is_down);
+    let team = team_of(parts(3), move |call| {
+        if seen.load(Ordering::SeqCst) {
+            Response::json(401, &json!({}))
+        } else {
+            call.says("fine")
+        }
+    });
+    team.role("helper", "", SPREAD).run();
+    assert_eq!(team.show()["job"]["reason"], "model_error");
+    is_down.store(false, Ordering::SeqCst);
+    command(&team, "job resume job").ok();
+    assert_eq!(team.output().matches("fine").count(), 3);
+}
+
+#[test]
+fn a_task_stays_in_its_parent_if_the_policy_covers_delegations() {
+    let team = senders(1, &[], "allow");
+    team.place.write(
+        "operator.toml",
+        team.place.read("operator.toml").replace("send", "delegate"),
+    );
+    team.result();
+    assert!(team.task("solver-sub1")["child"].is_null());
+}

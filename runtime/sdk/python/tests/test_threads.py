@@ -5,7 +5,7 @@ import contextlib
 import threading
 from concurrent.futures import Future
 from multiprocessing.pool import ThreadPool
-from queue import Queue, SimpleQueue
+from queue import Empty, Queue, SimpleQueue
 
 import anyio.from_thread
 import anyio.to_thread
@@ -134,7 +134,6 @@ def test_the_reader_of_a_queue_runs_only_a_stand_in_for_a_task(framework, client
 
 def test_an_asyncio_queue_is_watched_and_a_pool_is_not(client, run, world, by_queue):
     work, pool = asyncio.Queue(), Queue()
-    pool.put("connection")
 
     async def read():
         await work.get()
@@ -146,7 +145,9 @@ def test_an_asyncio_queue_is_watched_and_a_pool_is_not(client, run, world, by_qu
         def handler(task) -> str:
             task.wrap(LangChain.agent(world.url, []))
             portal.call(work.put, "item")
-            pool.put(pool.get())
+            with contextlib.suppress(Empty):
+                pool.get_nowait()
+            pool.put("connection")
             by_queue(lambda: pool.get() and hooks.note_outside())
             return str(reader.exception(120))
 

@@ -17,7 +17,7 @@ use anthill_contracts::job::state::{JobState, SharedArtifacts};
 use anthill_contracts::job::wait::{WaitOutcome, Wanted};
 use serde_json::json;
 
-use super::coordination::followed;
+use super::coordination::{followed, shared};
 use super::messages::LeadStep;
 use super::parts::{lineage, root_of};
 use super::relays::callers;
@@ -27,19 +27,6 @@ use super::{Bugs, Lead};
 const SHARED_MAX: usize = 64;
 
 const REPEATED: &str = "An earlier attempt has already made this change, so it was not made again.";
-
-/// Returns a shared artifact, which is empty until its first change.
-pub(super) fn shared<'a>(job: &'a JobState, name: &'a str) -> ArtifactText<'a> {
-    let artifact = job.shared.named.get(name);
-    ArtifactText {
-        name,
-        version: artifact
-            .and_then(|artifact| artifact.versions.last())
-            .map_or(0, |newest| newest.version),
-        text: artifact.map_or("", |artifact| &artifact.text),
-        schema: None,
-    }
-}
 
 /// Returns the task whose output a name means, or `None` for a shared artifact.
 fn owner_named(job: &JobState, by: TaskId, name: &str) -> Result<Option<TaskId>, String> {
@@ -171,7 +158,9 @@ impl<B: Bugs> Lead<B> {
             };
         }
         let key = key_of(job, (name, owner), call);
-        let earlier = earlier_change(job, by, key).map(|position| Wanted::EarlierChange { key, position });
+        let earlier = earlier_change(job, by, key)
+            .filter(|_| is_still_made(artifact, call))
+            .map(|position| Wanted::EarlierChange { key, position });
         let (changed, text) = match earlier {
             Some(_) => (None, REPEATED.to_owned()),
             None => applied(job, artifact, call)?,
@@ -271,6 +260,16 @@ fn key_of(job: &JobState, (name, owner): (&str, Option<TaskId>), call: &LeadCall
         name,
         &change,
     )
+}
+
+fn is_still_made(artifact: ArtifactText<'_>, call: &LeadCall) -> bool {
+    match call {
+        LeadCall::EditArtifact { old, new, .. } => artifact.has_edit(old, new),
+        LeadCall::AppendArtifact { text, .. } => {
+            artifact.schema.is_some() || text.as_str().is_none_or(|text| artifact.text.contains(text))
+        }
+        _ => false,
+    }
 }
 
 /// Returns the position of an equal change that was made before a task, or one above it, started over. Each answers one call.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use anthill_actors::blackboard::edits::ArtifactText;
 use anthill_actors::worker::standing_of;
 use anthill_bundle::roles::Roles;
 use anthill_contracts::id::TaskId;
@@ -12,7 +13,6 @@ use anthill_contracts::job::wait::{Wait, WaitOutcome, Wanted};
 use anthill_contracts::ports::clock::Timestamp;
 use serde_json::{Value, json};
 
-use super::artifacts::shared;
 use super::bugs::LeadBugs;
 use super::parts::maker_of;
 
@@ -231,4 +231,17 @@ pub(super) fn next_deadline(job: &JobState) -> Option<Timestamp> {
         )
         .flatten()
         .min()
+}
+
+/// Returns a shared artifact, which is empty until its first change.
+pub(super) fn shared<'a>(job: &'a JobState, name: &'a str) -> ArtifactText<'a> {
+    let artifact = job.shared.named.get(name);
+    ArtifactText {
+        name,
+        version: artifact
+            .and_then(|artifact| artifact.versions.last())
+            .map_or(0, |newest| newest.version),
+        text: artifact.map_or("", |artifact| &artifact.text),
+        schema: None,
+    }
 }

@@ -62,6 +62,12 @@ impl<B: Bugs> Lead<B> {
                 }
                 self.on_recalled(key, None);
             }
+            // The agent may open a copy whose newest edit is not stored yet.
+            Held::Start(key) if self.record.outbox.copies_seq > self.record.outbox.durable_seq => {
+                if self.phases.works(key) && !self.stopping {
+                    self.record.hold(Held::Start(key));
+                }
+            }
             Held::Start(key) => {
                 if let Some(plan) = self.agent_plan(key) {
                     // Where the job has begun to close meanwhile, it was not there to be told.

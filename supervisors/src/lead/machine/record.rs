@@ -71,6 +71,8 @@ pub(super) struct Outbox {
     pub(super) durable_seq: u64,
     /// The last frame that says what the tasks are and what they work on.
     pub(super) tasks_seq: u64,
+    /// The last frame in which a subtask has changed its parent's copy of the workspace.
+    pub(super) copies_seq: u64,
 }
 
 impl Record {

@@ -90,6 +90,7 @@ impl<B: Bugs> Lead<B> {
             Some(parent) if self.is_awaited(task_id) => {
                 self.record_files(parent, EDITS, changes);
                 self.stale_copies.insert(parent);
+                self.record.outbox.copies_seq = self.record.seq + 1;
             }
             Some(_) => {}
         }

@@ -20,6 +20,7 @@ use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::state::JobState;
 use anthill_contracts::job::step::{Phase, StepKind, StepRecord};
 use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::job::wait::Wanted;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::model::Billing;
 use anthill_contracts::ports::store::JobStatus;
@@ -140,7 +141,13 @@ impl JobSpans {
     fn ended_by(&mut self, event: &JobEvent, at: Timestamp) -> Option<Finished> {
         let because = |reason: &ReasonCode| Some((*reason, ""));
         match event {
-            JobEvent::StepRecorded { task_id, step } => Some(self.step((*task_id, step), at)),
+            JobEvent::StepRecorded { task_id, step } => {
+                // The parent job has the span of a call that it has made.
+                let wait = self.job.waits.of(*task_id, &self.job.tasks);
+                let is_relayed = wait.is_some_and(|state| matches!(state.wait.wanted, Wanted::Parent(_)));
+                let finished = self.step((*task_id, step), at);
+                (!is_relayed).then_some(finished)
+            }
             JobEvent::BudgetReleased { task_id, step_id } => self.request_in_vain((*task_id, *step_id), at),
             JobEvent::TaskSucceeded { task_id, reused, .. } => {
                 let how = if reused.is_some() { "reused" } else { "succeeded" };
@@ -396,7 +403,15 @@ impl JobSpans {
             },
             kind: SpanKind::Internal.into(),
             events,
-            ..begun(self.span_of(task_id), Some(self.own), (began, at))
+            ..begun(
+                self.span_of(task_id),
+                Some(
+                    self.job
+                        .parent_of(task_id)
+                        .map_or(self.own, |parent| self.span_of(parent)),
+                ),
+                (began, at),
+            )
         };
         Some(self.ended(span, attributes, end))
     }

@@ -14,6 +14,7 @@ from typing import Any
 
 from .._errors import PermanentError
 from .._run import Run, scope
+from .._steps import log
 
 # The attribute of a queue that has the tasks which have sent its items, by the `id` of each item.
 _SENDERS = "_anthill_senders"
@@ -28,15 +29,33 @@ _read: ContextVar[tuple[weakref.ref[Any], ...]] = ContextVar("anthill_queues", d
 def check_reader(own: Run | None) -> None:
     """Raises PermanentError if the caller may be working for another task than its own."""
     if any(run is not own and not run.has_finished for _, run in senders.get()):
-        raise PermanentError(
+        message = (
             "this code has taken a task's item from a queue, so its agent cannot be recorded; send the stand-in that "
             "`task.wrap` returns through the queue, and run that"
         )
+        # The exception may end a reader that nobody awaits.
+        log.error(message, stack_info=True)
+        raise PermanentError(message)
 
 
 def watch_queues() -> None:
     for kind in queue.Queue, queue.PriorityQueue, asyncio.Queue, asyncio.PriorityQueue:
         _watch(kind)
+    _note_reads(queue.Queue, "get")
+    _note_reads(asyncio.Queue, "get_nowait")
+
+
+def _note_reads(kind: type, name: str) -> None:
+    """Hooks the method behind every read, which also counts if a pool is empty."""
+    read = getattr(kind, name)
+
+    @functools.wraps(read)
+    def noting_read(self: object, *args: Any, **kwargs: Any) -> Any:
+        if weakref.ref(self) not in _read.get():
+            _read.set((weakref.ref(self), *_read.get()[:_QUEUES_MAX]))
+        return read(self, *args, **kwargs)
+
+    setattr(kind, name, noting_read)
 
 
 def _watch(kind: Any) -> None:
@@ -47,14 +66,14 @@ def _watch(kind: Any) -> None:
     @functools.wraps(put)
     def put_noting_sender(self: Any, item: object) -> None:
         put(self, item)
-        if (found := scope.get()) and found.run.tools and weakref.ref(self) not in _read.get():
+        if weakref.ref(self) in _read.get():
+            return
+        if (found := scope.get()) and found.run.tools:
             vars(self).setdefault(_SENDERS, {}).setdefault(id(item), []).append(found.run)
 
     @functools.wraps(get)
     def get_noting_sender(self: Any) -> Any:
         item = get(self)
-        if weakref.ref(self) not in _read.get():
-            _read.set((weakref.ref(self), *_read.get()[:_QUEUES_MAX]))
         if _SENDERS in vars(self):
             _note_taken(self, item)
         return item
