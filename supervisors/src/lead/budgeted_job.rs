@@ -36,6 +36,9 @@ pub struct BudgetedJob {
     /// The tools of those calls.
     #[serde(default)]
     pub(super) relayed_tools: BTreeSet<String>,
+    /// The number of leads that have started since the last step or pause.
+    #[serde(default)]
+    pub(super) leads_without_step: u32,
 }
 
 impl Deref for BudgetedJob {
@@ -47,6 +50,32 @@ impl Deref for BudgetedJob {
 }
 
 impl BudgetedJob {
+    /// Applies what an event means to a parent or a child. It needs the state from before the event.
+    fn apply_to_tree(&mut self, event: &JobEvent) {
+        if let JobEvent::ChildChanged { task_id, child } = event {
+            let (holder, step_id) = child.reservation();
+            self.ledger.adopt(holder, step_id, Amount::ZERO);
+            self.ledger
+                .settle(step_id, self.children.uncharged(*task_id, child));
+            if let ChildPhase::Running(grant) = child.phase {
+                self.ledger.adopt(holder, step_id, grant);
+            }
+        }
+        match event {
+            JobEvent::LeadChanged { .. } => self.leads_without_step += 1,
+            JobEvent::StepRecorded { .. } | JobEvent::JobPaused { .. } => self.leads_without_step = 0,
+            _ => {}
+        }
+        if let JobEvent::StepRecorded { task_id, step } = event
+            && let Some(state) = self.state.waits.of(*task_id, &self.state.tasks)
+            && let Wanted::Parent(call) = &state.wait.wanted
+        {
+            self.relayed_tools.insert(call.tool.clone());
+            self.relayed = self.relayed.plus(step.cost);
+            self.allow(self.ledger.limits(), step.cost);
+        }
+    }
+
     fn allow(&mut self, limits: Limits, more: Amount) {
         self.ledger.replace_limits(Limits::from_fn(|dimension| {
             Some(limits.get(dimension)?.saturating_add(more.get(dimension)))
@@ -62,30 +91,14 @@ impl BudgetedJob {
             has_paused_over_steps: false,
             time_pauses: 0,
             relayed: Amount::ZERO,
+            leads_without_step: 0,
             relayed_tools: BTreeSet::new(),
         }
     }
 
     /// Takes one event in.
     pub fn apply(&mut self, event: &JobEvent) {
-        if let JobEvent::ChildChanged { task_id, child } = event {
-            let (holder, step_id) = child.reservation();
-            if let ChildPhase::Running(grant) = child.phase {
-                self.ledger.adopt(holder, step_id, grant);
-            } else {
-                self.ledger.adopt(holder, step_id, Amount::ZERO);
-                self.ledger
-                    .settle(step_id, self.children.uncharged(*task_id, child));
-            }
-        }
-        if let JobEvent::StepRecorded { task_id, step } = event
-            && let Some(state) = self.state.waits.of(*task_id, &self.state.tasks)
-            && let Wanted::Parent(call) = &state.wait.wanted
-        {
-            self.relayed_tools.insert(call.tool.clone());
-            self.relayed = self.relayed.plus(step.cost);
-            self.allow(self.ledger.limits(), step.cost);
-        }
+        self.apply_to_tree(event);
         self.state.apply(event);
         if let JobEvent::JobPaused { reason, detail, .. } = event
             && *reason != ReasonCode::Interrupted

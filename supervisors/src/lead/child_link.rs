@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::store::{Store, StoreError};
 use futures::future::BoxFuture;
@@ -23,7 +22,7 @@ const POLL_MAX: Duration = Duration::from_millis(500);
 /// The silence after which the host checks that the child has a lead.
 const CHECK_AFTER: Duration = Duration::from_secs(2);
 
-/// The number of failed starts, and of leads that record no step, after which the parent pauses.
+/// The number of errors without a new frame after which the parent gives up.
 const FAILURES_MAX: u32 = 20;
 
 const PAGE_FRAMES: usize = 512;
@@ -71,7 +70,7 @@ impl<'a> ChildLink<'a> {
         let mut node = None;
         loop {
             let order = Arc::clone(&self.orders.borrow_and_update());
-            if let Err(problem) = self.read(applied.is_some()).await {
+            if let Err(problem) = self.read().await {
                 self.tolerate(problem.into()).await?;
                 continue;
             }
@@ -83,12 +82,6 @@ impl<'a> ChildLink<'a> {
             report.node.clone_from(&node);
             if report.is_last() {
                 return Ok(LeadInput::Child(report));
-            }
-            if self.failures >= FAILURES_MAX && order.limits.is_some() {
-                return Err(UserError::new(
-                    &codes::DEFECT,
-                    "it keeps losing its lead without taking a step",
-                ));
             }
             let is_awaited = order.answers.iter().any(|answer| {
                 report
@@ -133,7 +126,7 @@ impl<'a> ChildLink<'a> {
         host(order).await
     }
 
-    async fn read(&mut self, counts_leads: bool) -> Result<(), StoreError> {
+    async fn read(&mut self) -> Result<(), StoreError> {
         loop {
             let frames = match self
                 .store
@@ -145,13 +138,9 @@ impl<'a> ChildLink<'a> {
             };
             let Some(last) = frames.last() else { return Ok(()) };
             self.seq = last.seq;
+            self.failures = 0;
             for event in frames.iter().flat_map(|frame| &frame.events) {
                 self.child.apply(event);
-                match event {
-                    JobEvent::LeadChanged { .. } => self.failures += u32::from(counts_leads),
-                    JobEvent::StepRecorded { .. } => self.failures = 0,
-                    _ => {}
-                }
             }
         }
     }

@@ -510,6 +510,7 @@ impl<B: Bugs> Lead<B> {
         }
         self.record.conclude_ended();
         self.take_up();
+        self.pause_crashing_child();
     }
 
     /// Does what a person asks, and replies once that is durable.

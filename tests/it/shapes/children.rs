@@ -291,3 +291,30 @@ fn a_task_stays_in_its_parent_if_the_policy_covers_delegations() {
     team.result();
     assert!(team.task("solver-sub1")["child"].is_null());
 }
+
+#[test]
+fn a_child_that_keeps_losing_its_lead_pauses_the_tree() {
+    let gate = Gate::default();
+    let closed = gate.clone();
+    let team = team_of(parts(1), move |call| {
+        closed.pass();
+        call.says("fine")
+    });
+    team.role("helper", "", SPREAD);
+    for (calls, line) in (1..).zip(["run job.toml", "job resume job", "job resume job"]) {
+        let running = team
+            .place
+            .launch(line.split(' ').chain(["--config", "anthill.toml"]));
+        wait_for("the child's call", || {
+            (team.calls_of("helper").len() == calls).then_some(())
+        });
+        running.kill();
+    }
+    gate.open();
+    assert!(
+        command(&team, "job resume job")
+            .stderr()
+            .contains("lost its lead 3 times")
+    );
+    command(&team, "job resume job").ok();
+}

@@ -120,6 +120,7 @@ class Lab:
         self.folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         self.postgres = Postgres(options.postgres, self.folder / "pg", stack)
         self.world = World()
+        self.set_aside = 0
         self.host = f"127.0.0.1:{self.world.server_port}"
         self.goals: dict[str, tuple[str, tuple[int, ...]]] = {}
         threading.Thread(target=self.world.serve_forever, daemon=True).start()
@@ -182,7 +183,11 @@ class Lab:
         """Waits for a job to end or pause, and returns its row."""
         for _ in range(60):
             row = json.loads(self.ask(f"/{job}?wait_ms=10000"))
-            if row["status"] != "running" and row["reason"] != "interrupted":
+            if row["reason"] == "poison":
+                # Several faults in a row have hit it, and a person has to resume it.
+                self.set_aside += 1
+                self.ask(f"/{job}/resume", {"budget": None})
+            elif row["status"] != "running" and row["reason"] != "interrupted":
                 return row
             time.sleep(0.5)
         raise TimeoutError(self.ask(f"/{job}/why").decode())
@@ -292,6 +297,7 @@ class Lab:
                 lambda: int(self.postgres.sql(self.url, query)) == 0,
             )
         print(f"{self.options.faults} faults, {2 * len(whole)} trees: all checks hold")
+        print(f"{self.set_aside} had been set aside, and were resumed")
 
 
 def main() -> None:

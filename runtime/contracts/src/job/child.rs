@@ -33,11 +33,11 @@ pub struct Child {
     pub job_id: JobId,
     /// Its state.
     pub phase: ChildPhase,
-    /// The last frame of its journal that the parent has charged.
+    /// The last frame of its latest run that has ended.
     pub seq: u64,
     /// The name of the node of its latest run.
     pub node: String,
-    /// Its usage up to that frame.
+    /// Its usage, as far as the parent has charged it.
     pub usage: ChildUsage,
 }
 

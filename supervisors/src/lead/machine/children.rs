@@ -1,6 +1,6 @@
 //! A parent's supervision of its child jobs: their starts, their budgets and their ends.
 //!
-//! A child works in runs. The parent records a grant from its own budget before each run, and charges the cost when the child has
+//! A child works in runs. The parent records a grant from its own budget before each run, and takes the rest back when the child has
 //! paused or ended. Only the parent starts a run, so a paused child needs no reservation. A crash of either does not end a run.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -15,6 +15,7 @@ use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::NodeKind;
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::job::wait::{DELEGATE, EXPAND};
+use anthill_contracts::ports::clock::Timestamp;
 
 use super::child_protocol::{ChildOrder, ChildReport, ChildStop, opening};
 use super::ending::{Closing, LeadState};
@@ -25,6 +26,9 @@ use super::{Bugs, Lead};
 /// The factor by which a grant grows after it was too small.
 const GRANT_GROWTH: u64 = 4;
 
+/// The least time between two charges within runs. They show people the cost, and a cluster that the parent makes progress.
+const CHARGE_MS: u64 = 1000;
+
 /// A lead's links to its children. They end with the lead, and the next one makes them again from the journal.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ChildLinks {
@@ -34,6 +38,7 @@ pub(super) struct ChildLinks {
     links: BTreeMap<TaskId, (Arc<ChildOrder>, Option<Box<ChildReport>>)>,
     /// The least grant that may pay for the next step of a child that has reached a limit.
     needs: BTreeMap<TaskId, Amount>,
+    charged_at: Timestamp,
 }
 
 impl ChildLinks {
@@ -78,6 +83,7 @@ impl<B: Bugs> Lead<B> {
 
     /// Starts the runs that are due, and brings the orders of all children up to date.
     pub(super) fn supervise_children(&mut self, cx: Cx) {
+        self.charge_children();
         for task_id in self.record.job.children.open.clone() {
             self.order_child(cx, task_id);
             match self.record.job.children.deadline(task_id) {
@@ -179,6 +185,35 @@ impl<B: Bugs> Lead<B> {
             task_id,
             child: Arc::new(child),
         });
+    }
+
+    /// Moves what the running children have reported from their grants to the job's cost.
+    fn charge_children(&mut self) {
+        if self.record.now.0 < self.children.charged_at.0 + CHARGE_MS {
+            return;
+        }
+        let reports = self
+            .children
+            .links
+            .values()
+            .filter_map(|(_, report)| report.as_ref());
+        for (task_id, spent) in reports
+            .map(|report| (report.task_id, report.usage.spent))
+            .collect::<Vec<_>>()
+        {
+            let child = &self.record.job.children.of[&task_id];
+            let cost = spent.minus(child.usage.spent);
+            if let ChildPhase::Running(grant) = child.phase
+                && cost.steps > 0
+            {
+                self.children.charged_at = self.record.now;
+                self.children.needs.remove(&task_id);
+                self.change_child(task_id, |child| {
+                    child.phase = ChildPhase::Running(grant.minus(cost));
+                    child.usage.spent = child.usage.spent.plus(cost);
+                });
+            }
+        }
     }
 
     fn change_child(&mut self, task_id: TaskId, change: impl FnOnce(&mut Child)) {

@@ -28,6 +28,9 @@ use super::{Bugs, Lead};
 /// The time after which a child whose agents all wait for its parent pauses, and so returns its budget and its slot.
 const IDLE_MS: u64 = 1500;
 
+/// The number of leads in a row that a child may lose without a step, before it is suspected of killing its nodes.
+const LOST_LEADS_MAX: u32 = 3;
+
 /// Returns the caller of a relay task and the tasks above it in its child job, each with its run.
 pub(super) fn callers(job: &JobState, relay: TaskId) -> impl Iterator<Item = (TaskId, u32)> {
     job.children
@@ -233,6 +236,17 @@ impl<B: Bugs> Lead<B> {
                 "its agents wait for calls that the parent job makes".to_owned(),
             );
             self.finish_closing(cx);
+        }
+    }
+
+    pub(super) fn pause_crashing_child(&mut self) {
+        let job = &self.record.job;
+        if job.job_id.is_child() && job.leads_without_step > LOST_LEADS_MAX {
+            let detail = format!(
+                "the child job {} lost its lead {LOST_LEADS_MAX} times without progress; resuming its parent retries it",
+                job.job_id
+            );
+            self.pause(ReasonCode::Poison, detail);
         }
     }
 
