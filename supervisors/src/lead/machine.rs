@@ -76,6 +76,7 @@ mod lookup;
 mod material;
 mod messages;
 mod nodes;
+mod objections;
 mod parts;
 mod phases;
 mod planning;

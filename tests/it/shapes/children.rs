@@ -318,3 +318,56 @@ fn a_child_that_keeps_losing_its_lead_pauses_the_tree() {
     );
     command(&team, "job resume job").ok();
 }
+
+#[test]
+fn a_fork_keeps_the_correction_of_an_invalidated_task() {
+    let agent = r#"{ id = "work", kind = "agent", role = "solver" }"#;
+    let width = agent.replace(" }", r#", width = { n = 3, select = "majority" } }"#);
+    let map = r#"{ id = "work", kind = "map", role = "solver", review = false, items = ["a", "b"] },
+        { id = "all", kind = "reduce", role = "reader", deps = ["work"] }"#;
+    for (nodes, keys) in [
+        (agent, ""),
+        (&width, ""),
+        (map, "input: item"),
+        (map, "input: item, spread: true"),
+    ] {
+        let team = Team::new(|call| {
+            call.says(format!(
+                "corrected-{}",
+                call.user().matches("corrected-1").count()
+            ))
+        });
+        team.role("solver", "", keys)
+            .role("reader", "", "input: outputs")
+            .plan(nodes, "");
+        assert_eq!(team.result(), "corrected-0");
+        let task = team.task("work");
+        let task_id = task["task_id"].as_str().expect("an id");
+        command(
+            &team,
+            &format!("job invalidate job {task_id} --because corrected-1"),
+        )
+        .ok();
+        let calls = team.model.calls().len();
+        let mut parent = "job".to_owned();
+        for _ in 0..2 {
+            command(&team, &format!("job fork {parent}")).ok();
+            let jobs = command(&team, "job list --json").json();
+            jobs["jobs"][0]["name"]
+                .as_str()
+                .expect("a name")
+                .clone_into(&mut parent);
+            assert_ne!(parent, "job");
+            assert_eq!(
+                team.place
+                    .read(format!("anthill-out/{parent}/{parent}.md"))
+                    .trim(),
+                "corrected-1",
+                "{nodes} {keys}"
+            );
+        }
+        if nodes != width {
+            assert_eq!(team.model.calls().len(), calls, "{nodes} {keys}");
+        }
+    }
+}

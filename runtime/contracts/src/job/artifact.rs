@@ -123,6 +123,11 @@ pub struct Review {
 }
 
 impl Review {
+    /// Returns the artifact id of the review in which a fork's task gets the objections to its parent's work.
+    pub fn inherited_id(task_id: TaskId) -> ArtifactId {
+        ArtifactId::derive(task_id, "inherited objections")
+    }
+
     /// Whether a person has called the work wrong.
     pub fn is_by_person(&self) -> bool {
         let mut violations = self.violations.iter();

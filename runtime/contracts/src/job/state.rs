@@ -761,7 +761,8 @@ impl JobState {
 
     /// A check of the whole reviews what another task has posted: the score is that task's.
     fn review(&mut self, task_id: TaskId, review: &Review) -> Option<usize> {
-        if review.is_by_person() {
+        // Whoever objected to a fork's parent has not seen the fork's writes.
+        if review.is_by_person() && review.artifact_id != Review::inherited_id(task_id) {
             self.calls.acknowledge();
         }
         if self.keeps_history

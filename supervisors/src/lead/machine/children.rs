@@ -54,14 +54,18 @@ impl<B: Bugs> Lead<B> {
         let Some(((_, node), plan)) = job.node_of(task_id).zip(job.plan.as_ref()) else {
             return false;
         };
+        let task = &job.tasks[&task_id];
+        // A child would not get a person's objections.
+        let is_untouched = || !task.has_begun() && task.objections().next().is_none();
         job.children.open.contains(&task_id)
             || self.role_of(task_id).is_some_and(|role| role.spec.spread)
                 && (node.kind == NodeKind::Map || node.parent().is_some() && !node.is_relay())
-                && !(job.job_id.is_child() || job.job_id.is_shadow() || job.has_workspace() || job.tasks[&task_id].has_begun())
-// A child would not get a person's objections.
-&& job.tasks[&task_id].objections().next().is_none()
+                && !(job.job_id.is_child() || job.job_id.is_shadow() || job.has_workspace())
+                && is_untouched()
                 && !(self.rules.may_apply(DELEGATE) || self.rules.may_apply(EXPAND))
-                && plan.subplans_around(node).all(|subplan| subplan.budget == Limits::default())
+                && plan
+                    .subplans_around(node)
+                    .all(|subplan| subplan.budget == Limits::default())
     }
 
     /// Returns what the running children have reported beyond what is charged.

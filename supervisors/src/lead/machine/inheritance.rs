@@ -17,6 +17,8 @@ use anthill_contracts::job::step::StepKind;
 use anthill_contracts::ports::tool::{OwnTool, Repeats};
 use serde_json::Value;
 
+use super::objections::Objections;
+
 /// Empty for a job that neither is nor has a fork. Tasks have the ids that they have in this job.
 #[derive(Debug, Default)]
 pub struct Inheritance {
@@ -27,6 +29,7 @@ pub struct Inheritance {
     by_digest: BTreeMap<Digest, Vec<usize>>,
     questions: BTreeMap<TaskId, (Arc<PlanNode>, Question)>,
     reused: BTreeSet<TaskId>,
+    pub(super) objections: Vec<Objections>,
     /// One of the jobs that may still write.
     pub(super) rival: Option<JobId>,
     /// The parent's task that had a child job, for each task that is served its record.
@@ -63,6 +66,10 @@ impl Inheritance {
                 StepKind::Tool { call_id, .. } => Some((call_id, step.answer)),
                 StepKind::Model { .. } => None,
             }));
+            let objections = tasks
+                .get(task_id)
+                .and_then(|own| Objections::of(parent, *task_id, *own));
+            inheritance.objections.extend(objections);
             let Some(own) = tasks.get(task_id).filter(|_| !live.contains(task_id)) else {
                 continue;
             };

@@ -18,7 +18,8 @@ use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 
 use super::Invalidation;
 use super::bugs::LeadBugs;
-use super::parts::{PARTS_AUTHOR, members, nodes_where, tasks_of};
+use super::objections::Objections;
+use super::parts::{PARTS_AUTHOR, members, nodes_where, owner_of, tasks_of};
 use super::record::Record;
 use super::standing::{NodePhase, Standing};
 
@@ -33,6 +34,27 @@ pub(super) struct Reopening<'a> {
     pub(super) looked_up: &'a mut BTreeMap<TaskId, Option<Digest>>,
     pub(super) nodes: &'a BTreeMap<usize, NodePhase>,
     pub(super) planted: LeadBugs,
+}
+
+impl Record {
+    /// Records the parent's objections to a task that is about to start, and to its width or debate.
+    pub(super) fn inherit_objections(&mut self, task_id: TaskId) {
+        if self.inheritance.objections.is_empty() {
+            return;
+        }
+        let owner = self
+            .job
+            .node_of(task_id)
+            .and_then(|(_, node)| owner_of(&self.job, node));
+        let owner = owner.map(|(node, _)| TaskId::derive(self.job.job_id, &node.id, None));
+        if self.job.tasks.get(&task_id).is_some_and(|task| task.attempt == 0) {
+            for task_id in owner.into_iter().chain([task_id]) {
+                if let Some(review) = Objections::review(&self.inheritance.objections, &self.job, task_id) {
+                    self.emit(JobEvent::ArtifactReviewed { task_id, review });
+                }
+            }
+        }
+    }
 }
 
 impl Reopening<'_> {

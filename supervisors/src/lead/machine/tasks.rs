@@ -71,6 +71,7 @@ impl<B: Bugs> Lead<B> {
                 self.park_relay(task_id);
                 continue;
             }
+            self.record.inherit_objections(task_id);
             if self.spreads(task_id) {
                 self.children.queue.push_back(task_id);
                 continue;

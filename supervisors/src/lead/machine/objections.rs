@@ -1,0 +1,82 @@
+//! Gives a fork the objections that people made to its parent's work, so that it is not served the work that they rejected.
+
+use std::sync::Arc;
+
+use anthill_contracts::id::TaskId;
+use anthill_contracts::job::artifact::{Review, Violation};
+use anthill_contracts::job::plan::Item;
+use anthill_contracts::job::state::JobState;
+
+/// Identifies a task by its work. An item may have another position in a fork, and so another id.
+#[derive(Debug, PartialEq)]
+struct Subject {
+    node: String,
+    item: Option<Arc<Item>>,
+}
+
+impl Subject {
+    fn of(job: &JobState, task_id: TaskId) -> Option<Self> {
+        let (_, node) = job
+            .node_of(task_id)
+            .filter(|(index, _)| !job.nodes[*index].is_dropped())?;
+        Some(Self {
+            node: node.id.clone(),
+            item: job.tasks.get(&task_id)?.item.clone(),
+        })
+    }
+}
+
+/// The objections to one task of the parent.
+#[derive(Debug)]
+pub(super) struct Objections {
+    subject: Subject,
+    /// The task's id in the fork, if other tasks have the same subject.
+    only_for: Option<TaskId>,
+    violations: Vec<Violation>,
+}
+
+impl Objections {
+    /// Returns those of a task, if it has any. `own` is its id in the fork.
+    pub(super) fn of(parent: &JobState, task_id: TaskId, own: TaskId) -> Option<Self> {
+        let violations: Vec<_> = parent.tasks.get(&task_id)?.objections().cloned().collect();
+        if violations.is_empty() {
+            return None;
+        }
+        let subject = Subject::of(parent, task_id)?;
+        let is_ambiguous = parent
+            .tasks
+            .iter()
+            .any(|(other, _)| *other != task_id && Subject::of(parent, *other).as_ref() == Some(&subject));
+        Some(Self {
+            subject,
+            only_for: is_ambiguous.then_some(own),
+            violations,
+        })
+    }
+
+    /// Returns the review that gives a fork's task its objections, unless it has them.
+    pub(super) fn review(all: &[Self], job: &JobState, task_id: TaskId) -> Option<Review> {
+        let artifact_id = Review::inherited_id(task_id);
+        if job
+            .tasks
+            .get(&task_id)?
+            .reviews
+            .iter()
+            .any(|review| review.artifact_id == artifact_id)
+        {
+            return None;
+        }
+        let subject = Subject::of(job, task_id)?;
+        let found = all
+            .iter()
+            .find(|made| made.subject == subject && made.only_for.is_none_or(|own| own == task_id))?;
+        Some(Review {
+            artifact_id,
+            version: 0,
+            round: 0,
+            violations: found.violations.clone(),
+            score_milli: None,
+            merged_with: None,
+        })
+    }
+}
