@@ -115,16 +115,17 @@ def test_a_stand_in_belongs_to_its_task_in_any_thread(framework, client, run, wo
 
 
 @each_framework
-@pytest.mark.parametrize("by_queue", [Queue], indirect=True)
-def test_the_reader_of_a_queue_runs_only_a_stand_in_for_a_task(framework, client, run, world, by_queue):
+@pytest.mark.parametrize(("by_queue", "strict"), [(Queue, False), (SimpleQueue, True)], indirect=["by_queue"])
+def test_the_reader_of_a_queue_runs_only_a_stand_in_for_a_task(framework, client, run, world, by_queue, strict):
     agent = framework.agent(world.url, shop_tools(world.url))
     world.script = lambda order: [[("refund", {"order": order, "amount": 3})]]
 
     def handler(task, prompt) -> str:
-        stand_in = task.wrap(agent, effects={"refund": "ask"})
-        with pytest.raises(PermanentError, match="from a queue"):
+        stand_in = task.wrap(agent, effects={"refund": "ask"}, strict=strict)
+        with pytest.raises(PermanentError, match="a strict one" if strict else "from a queue"):
             by_queue(lambda: framework.run_sync(agent, prompt))
-        hooks._within(None, by_queue, hooks.note_outside)
+        if not strict:
+            hooks._within(None, by_queue, hooks.note_outside)
         return by_queue(lambda: framework.run_sync(stand_in, prompt))
 
     approve(client, job := run(handler))

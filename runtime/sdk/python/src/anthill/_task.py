@@ -43,14 +43,15 @@ class _BaseTask:
         """The ID of the step that the caller is in. A write's is stable, so it can serve as an idempotency key."""
         return step_id()
 
-    def wrap(self, agent: Agent, *, effects: Mapping[str, Effect] | None = None) -> Agent:
+    def wrap(self, agent: Agent, *, effects: Mapping[str, Effect] | None = None, strict: bool = False) -> Agent:
         """Makes the model calls and tool calls of every agent that this task runs from now on steps.
 
         Returns a stand-in for `agent`, which belongs to this task also in a thread that the task has not started.
 
         `effects` maps tool names to `read`, `idempotent`, `write` or `ask`. A tool that it does not name is a write.
+        With `strict`, an agent that this process runs outside any task fails while this task runs.
         """
-        return cast(Agent, _frameworks.wrap(self._run, agent, effects or {}))
+        return cast(Agent, _frameworks.wrap(self._run, agent, effects or {}, strict))
 
 
 class Task(_BaseTask):

@@ -26,7 +26,7 @@ _EXTRAS = {
 _MARKERS = {"pydantic_ai.agent": "pydantic-ai", "agents.run_context": "openai-agents", "langgraph.pregel": "langchain"}
 
 
-def wrap(run: Run, agent: object, effects: Mapping[str, Effect]) -> Any:
+def wrap(run: Run, agent: object, effects: Mapping[str, Effect], strict: bool) -> Any:
     packages = [base.__module__.partition(".")[0] for base in type(agent).__mro__]
     extra = next((_EXTRAS[package] for package in reversed(packages) if package in _EXTRAS), None)
     if extra is None:
@@ -43,6 +43,7 @@ def wrap(run: Run, agent: object, effects: Mapping[str, Effect]) -> Any:
             wrapped.add(run)
             run.on_end(lambda: wrapped.discard(run))
         run.tools.declare(effects)
+        run.tools.is_strict |= strict
     return adapters[extra].wrap(agent, run)
 
 

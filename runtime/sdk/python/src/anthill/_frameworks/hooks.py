@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from multiprocessing.pool import ThreadPool
 from typing import Any, TypeVar
 
+from .._errors import PermanentError
 from .._run import Run, Scope, open_steps, scope
 from .queues import check_reader, senders, watch_queues
 from .tools import Tools, wrapped
@@ -48,6 +49,10 @@ def note_outside() -> None:
     """Checks an agent that runs without a stand-in. Outside any task, it cannot be told from one that a task sent."""
     check_reader(_run_of_caller())
     if wrapped and not _run_of_caller():
+        if any(run.tools.is_strict for run in list(wrapped)):
+            raise PermanentError(
+                "an agent runs outside any task while a strict one is open; run the stand-in that `task.wrap` returns"
+            )
         _warn_of_escape()
 
 

@@ -27,6 +27,7 @@ class Tools:
 
     def __init__(self, run: Run) -> None:
         self.run = run
+        self.is_strict = False
         #: What the adapters remember for the rest of the run.
         self.state: dict[object, Any] = {}
         self._effects: dict[str, Effect] = {}
