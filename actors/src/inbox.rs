@@ -13,7 +13,7 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::budget::Dimension;
 use anthill_contracts::job::obstacle::Obstacle;
-use anthill_contracts::job::protocol::{Answer, Line, Question, Reply, Word, is_within};
+use anthill_contracts::job::protocol::{Answer, Call, Line, Question, Reply, Word, is_within};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::gateway::PendingReply;
@@ -300,6 +300,21 @@ impl Inbox {
         {
             tell();
         }
+    }
+
+    /// Returns the queued calls of a tool that may run now.
+    pub(crate) fn calls_of(&self, tool: &str) -> Vec<Call> {
+        let state = self.lock();
+        let admitted = state
+            .queue
+            .iter()
+            .filter(|request| request.kind == Kind::Other && state.admits(&request.kind, &request.path));
+        admitted
+            .filter_map(|request| match serde_json::from_slice(&request.line) {
+                Ok(Word::Tool(call)) if call.name == tool => Some(call),
+                _ => None,
+            })
+            .collect()
     }
 
     /// Whether the agent is handling a request that it has not detached.

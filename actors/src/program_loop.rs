@@ -364,6 +364,11 @@ impl ProgramLoop {
         self.writes.values().next().map(|(tool, _)| tool.as_str())
     }
 
+    /// Returns the recorded requests that have not been replayed.
+    pub fn recorded_requests(&self) -> BTreeSet<Digest> {
+        self.past.values().map(|known| known.request).collect()
+    }
+
     /// Whether any recorded request has not been replayed.
     pub fn has_past(&self) -> bool {
         !self.past.is_empty()

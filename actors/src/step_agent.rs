@@ -45,6 +45,7 @@ mod asking;
 mod cache;
 mod calling;
 mod conversations;
+mod delegations;
 mod history;
 mod mismatch;
 mod open_calls;

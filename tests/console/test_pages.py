@@ -395,3 +395,16 @@ def test_the_overview_names_a_failed_call(daemon, receiver, page):
     failures = page.locator("section", has=page.get_by_role("heading", name="Failures"))
     expect(failures).to_contain_text("of `pay`")
     expect(failures).to_contain_text("402")
+
+
+def test_a_team_is_drawn_as_a_tree(daemon, page):
+    team = ROOT / "examples/team"
+    model = f"scripted/{team}/script.toml"
+    daemon.run("run", str(team), "--goal", "Go.", "--model", model).check_returncode()
+    job = daemon.start().jobs()[0]["job_id"]
+    sign_in(page, f"{daemon.url}/console/jobs/{job}", daemon.admin)
+    expect(page.locator(".tree > li > ul > li > strong")).to_have_text(
+        ["market", "operations"]
+    )
+    expect(page.locator(".tree ul ul strong")).to_have_text(["researcher"] * 4)
+    expect(page.get_by_role("link", name="child job")).to_have_count(2)

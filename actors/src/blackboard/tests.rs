@@ -111,3 +111,18 @@ async fn as_many_messages_wait_as_the_bound_allows() {
     assert_eq!(handle.record(first), Err(MailError::Busy));
     parent.stop(None);
 }
+
+#[test]
+fn an_artifact_grows_to_four_mebibytes() {
+    let text = "a\n".repeat(2 * 1024 * 1024 - 1);
+    let artifact = super::edits::ArtifactText {
+        name: "log",
+        version: 1,
+        text: &text,
+        schema: None,
+    };
+    assert_eq!(
+        ["b", "bb"].map(|line| artifact.appended(&line.into(), None).is_ok()),
+        [true, false]
+    );
+}

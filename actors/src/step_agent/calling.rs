@@ -20,6 +20,7 @@ use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{Span, debug_span};
 
+use super::delegations::QueuedDelegations;
 use super::state::{AgentMessage, AgentState, Stage, StepEnd, StepOrder};
 use super::{AgentPorts, Answer, POST_ARTIFACT, ReportSink, paging, transcript};
 use crate::agent::{AgentEvent, AgentFailure, AgentKey, AgentReport};
@@ -75,6 +76,9 @@ impl AgentState {
         }
         let writes = own.is_some_and(|tool| tool.effect.writes())
             || own_step.is_some_and(|step| step.effect != StepEffect::Read);
+        if is_for_lead && let Err(obstacle) = ports.gate.may_call(&self.arguments.origin, &call.tool) {
+            return self.say_last(AgentEvent::Held(obstacle));
+        }
         let caller = Caller {
             context: self.context(step_id, call_id),
             origin: Arc::clone(&self.arguments.origin),
@@ -120,7 +124,13 @@ impl AgentState {
         Ok(())
     }
 
-    fn follow_lead(&mut self, span: Span, caller: Caller, intent: Arc<CallIntent>) {
+    fn follow_lead(&mut self, span: Span, caller: Caller, mut intent: Arc<CallIntent>) {
+        let delegations = match &self.stage {
+            Stage::Running(running) if intent.call.tool == DELEGATE && intent.own_step.is_none() => {
+                QueuedDelegations::of(running)
+            }
+            _ => None,
+        };
         let (sender, orders) = mpsc::channel(1);
         self.call_orders = Some(sender);
         let lead = LeadLine {
@@ -129,6 +139,9 @@ impl AgentState {
             orders,
         };
         self.spawn(span, async move {
+            if let Some(delegations) = delegations {
+                Arc::make_mut(&mut intent).following = delegations.gather(caller.step_id).await;
+            }
             caller
                 .follow(lead, intent)
                 .await

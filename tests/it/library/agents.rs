@@ -383,7 +383,17 @@ async fn rust_agents_delegate_and_are_delegated_to() {
         let calls = ["a", "bb", "ccc"].map(|task| context.tool::<usize>("delegate", json!({ "task": task })));
         try_join_all(calls).await
     };
-    let clerk = |_: Context, task: String| async move { Ok(task.len()) };
+    // No clerk ends before all three have started, and a fourth would never end.
+    let all = Arc::new(tokio::sync::Barrier::new(3));
+    let clerk = move |_: Context, task: String| {
+        let all = Arc::clone(&all);
+        async move {
+            tokio::time::timeout(Duration::from_mins(1), all.wait())
+                .await
+                .expect("they run together");
+            Ok(task.len())
+        }
+    };
     let runtime = builder(&place, None)
         .agent("lead", lead)
         .agent("clerk", clerk)

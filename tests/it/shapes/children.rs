@@ -1,5 +1,7 @@
 //! Child jobs, and the supervision of subtasks.
 
+use anthill_kit::served::Served;
+
 use super::blackboard::{append, log, part};
 use super::context::with_send;
 use super::teams::{approve_first, parts, team_of};
@@ -370,4 +372,98 @@ fn a_fork_keeps_the_correction_of_an_invalidated_task() {
             assert_eq!(team.model.calls().len(), calls, "{nodes} {keys}");
         }
     }
+}
+
+#[test]
+fn a_live_fork_asks_before_a_write_that_quotes_changes_in_another_order() {
+    let first = Arc::new(AtomicBool::new(true));
+    let seen = Arc::clone(&first);
+    let team = Team::new(move |call| {
+        let (lines, amount) = if seen.load(Ordering::SeqCst) {
+            (["1", "2"], 12)
+        } else {
+            (["2", "1"], 21)
+        };
+        script(
+            call,
+            &[
+                append("log", lines[0]),
+                append("log", lines[1]),
+                ("send", json!({ "amount": amount })),
+            ],
+        )
+    });
+    with_send(&team, "echo sent");
+    team.role("solver", "append_artifact, send", "")
+        .node("review = false", "")
+        .result();
+    first.store(false, Ordering::SeqCst);
+    command(&team, "job fork job --live").ok();
+    assert_eq!(command(&team, "job fork job --live --at work").exit(), Some(3));
+    assert!(
+        command(&team, "approval list --json")
+            .ok()
+            .contains("order of changes")
+    );
+}
+
+#[test]
+fn a_tree_obeys_a_hold_on_delegation_takes_one_job_slot_and_counts_as_one_for_a_quota() {
+    let Team { model, place } = {
+        let team = team_of(parts(6), |call| call.says(part(call)));
+        team.role("helper", "", SPREAD);
+        team
+    };
+    let tenant = "[serve.tenants.default]\njobs_max = 1\njobs_bytes_max = 99999999\n";
+    let served = Served::start_in(place, &model.config(Protocol::Openai, tenant));
+    let place = &served.place;
+    place.run(["pause", "tool:delegate"]).ok();
+    let first = place.launch(["run", "job.toml"]);
+    let newest = || place.run(["job", "list", "--json"]).json()["jobs"][0].clone();
+    wait_for("the hold", || (newest()["reason"] == "held").then_some(()));
+    assert_eq!(model.calls().len(), 1);
+    place.run(["resume", "tool:delegate"]).ok();
+    wait_for("its end", || (newest()["status"] == "succeeded").then_some(()));
+    first.kill();
+
+    place.run(["run", "job.toml"]).ok();
+    // The daemon measures a tenant at most once a second.
+    anthill_kit::wait::pause(std::time::Duration::from_secs(1));
+    let bytes = place.run(["tenant", "list", "--json"]).json()["tenants"][0]["bytes"]
+        .as_u64()
+        .expect("a size");
+    place.write(
+        "anthill.toml",
+        place
+            .read("anthill.toml")
+            .replace("99999999", &(bytes * 3 / 4).to_string()),
+    );
+    place.run(["reload"]).ok();
+    assert_eq!(place.run(["gc", "--json"]).json()["jobs"], 7);
+}
+
+#[test]
+fn a_task_stays_in_its_parent_in_a_workspace_or_below_a_subplans_budget() {
+    let team = team_of(parts(1), |call| call.says("done"));
+    team.role("helper", "", SPREAD);
+    team.place.write("project/a.txt", "a");
+    team.job("inputs = [{ path = \"project\" }]\nworkspace = true")
+        .result();
+    assert!(team.task("solver-sub1")["child"].is_null());
+
+    let team = team_of(parts(1), |call| call.says("done"));
+    team.place.write(
+        "plans/inner.toml",
+        r#"nodes = [{ id = "a", kind = "agent", role = "solver" }]"#,
+    );
+    team.role("helper", "", SPREAD)
+        .plan(
+            r#"{ id = "all", kind = "subplan", plan = "inner", budget = { steps = 50 } }"#,
+            "",
+        )
+        .result();
+    assert_eq!(
+        (team.calls_of("helper").len(), team.events("child_changed").len()),
+        (1, 0)
+    );
 }

@@ -460,3 +460,26 @@ fn a_collector_is_trusted_by_the_certificate_in_the_variable() {
     ]);
     assert!(reported.contains("responded with 401"), "{reported}");
 }
+
+#[test]
+fn a_team_with_child_jobs_is_one_trace() {
+    let collector = Collector::start();
+    let place = crate::bundles::programs::workplace()
+        .with_variable("OTEL_EXPORTER_OTLP_ENDPOINT", &collector.0.url());
+    crate::manual::follow(&place, &crate::manual::commands("docs/guides/teams.md"));
+    place.run(["gc"]).ok();
+    let spans = collector.spans();
+    let traces: BTreeSet<_> = spans.values().map(|span| &span.trace_id).collect();
+    let roots = spans
+        .values()
+        .filter(|span| spans.values().all(|other| other.span_id != span.parent_span_id));
+    let calls = spans
+        .values()
+        .filter(|span| count(span, "gen_ai.usage.input_tokens") > 0);
+    assert_eq!(
+        (traces.len(), roots.count(), calls.count()),
+        (1, 1, 14),
+        "{:?}",
+        names(&spans)
+    );
+}

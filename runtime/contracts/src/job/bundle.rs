@@ -16,7 +16,7 @@ use crate::digest::Digest;
 use crate::id::{ModelName, ScopePath};
 use crate::job::plan::Plan;
 use crate::job::shape::Card;
-use crate::job::wait::DELEGATE;
+use crate::job::wait::{ARTIFACT_CHANGES, DELEGATE};
 use crate::job::workspace::TOOLS;
 use crate::knowledge::signal::Polarity;
 use crate::ports::model::ModelSettings;
@@ -344,7 +344,7 @@ impl RoleSpec {
             || self
                 .tools
                 .iter()
-                .any(|tool| tool == "append_artifact" || tool == "edit_artifact")
+                .any(|tool| ARTIFACT_CHANGES.contains(&tool.as_str()))
     }
 
     /// Whether it stands for one call of a tool, and does no work of its own.

@@ -20,6 +20,9 @@ pub const SUBTASK_HEADING: &str = "Do only this subtask of the goal, and report 
 /// The tool that reads recorded steps back.
 pub const EXPAND: &str = "expand";
 
+/// The tools that change a shared artifact.
+pub const ARTIFACT_CHANGES: [&str; 2] = ["append_artifact", "edit_artifact"];
+
 /// The tools that the lead answers. A role has one only if it names it, and a bundle's own tool may have the same name.
 pub const LEAD_TOOLS: [&str; 10] = [
     DELEGATE,

@@ -405,7 +405,11 @@ impl Collector {
         let mut gone = Vec::new();
         for (tenant, mut ended) in self.ended(&serve, now).await? {
             let keep = serve.tenant(&tenant).keep.unwrap_or(serve.keep.jobs);
-            let (mut surplus, sizes) = disk.surplus(&tenant).await;
+            let (mut surplus, mut sizes) = disk.surplus(&tenant).await;
+            for (child, parent) in ended.iter().filter_map(|job| Some((job.job_id, job.parent?))) {
+                let bytes = sizes.remove(&child).unwrap_or_default();
+                *sizes.entry(parent).or_default() += bytes;
+            }
             ended.sort_unstable_by_key(|job| (job.job_id.is_child(), job.updated_at, job.job_id));
             for Listed {
                 job_id,

@@ -302,6 +302,16 @@ impl<B: Bugs> Lead<B> {
         if asks && ruling.decision == Decision::Allow {
             return PolicyRuling::without_rule(Decision::Ask, "its program asks for approval");
         }
+        if ruling.decision == Decision::Allow
+            && self.undone_by(task_id).is_none()
+            && self
+                .record
+                .inheritance
+                .may_be_reworded(job, &call.intent.call.tool)
+        {
+            let message = "the forked job has called this tool with other arguments, which may differ only by the order of changes to a shared artifact";
+            return PolicyRuling::without_rule(Decision::Ask, message);
+        }
         if ruling.decision == Decision::Allow && self.insists(call) {
             let message = "the agent was told that an earlier attempt or job has made this write, and asks for it again";
             return PolicyRuling::without_rule(Decision::Ask, message);

@@ -14,6 +14,7 @@ use anthill_contracts::job::event::Wording;
 use anthill_contracts::job::plan::PlanNode;
 use anthill_contracts::job::state::{JobState, LedgerEntry, Question};
 use anthill_contracts::job::step::StepKind;
+use anthill_contracts::job::wait::ARTIFACT_CHANGES;
 use anthill_contracts::ports::tool::{OwnTool, Repeats};
 use serde_json::Value;
 
@@ -29,6 +30,8 @@ pub struct Inheritance {
     by_digest: BTreeMap<Digest, Vec<usize>>,
     questions: BTreeMap<TaskId, (Arc<PlanNode>, Question)>,
     reused: BTreeSet<TaskId>,
+    /// Whether the parent's agents shared artifacts, whose changes may come in another order now.
+    depends_on_order: bool,
     pub(super) objections: Vec<Objections>,
     /// One of the jobs that may still write.
     pub(super) rival: Option<JobId>,
@@ -101,6 +104,8 @@ impl Inheritance {
         }
         if !is_draft {
             inheritance.note_rival(parent);
+            let mut steps = parent.tasks.values().flat_map(|task| &task.steps);
+            inheritance.depends_on_order = steps.any(|step| matches!(&step.kind, StepKind::Tool { tool, .. } if ARTIFACT_CHANGES.contains(&tool.as_str())));
         }
         inheritance
     }
@@ -191,6 +196,17 @@ impl Inheritance {
         let open =
             open.filter(|call| call.entry.replays.is_none_or(|of| self.get(of).is_none()) || is_served());
         open.min_by_key(|call| (call.task_id != Some(task_id), self.positions[&call.entry.call_id]))
+    }
+
+    /// Whether a new write may be an inherited one that differs only because artifacts were changed in another order.
+    pub(super) fn may_be_reworded(&self, job: &JobState, tool: &str) -> bool {
+        self.depends_on_order && {
+            let used: BTreeSet<ToolCallId> =
+                job.calls.entries().iter().filter_map(|own| own.replays).collect();
+            self.calls.iter().any(|call| {
+                call.entry.tool == tool && call.entry.is_in_effect() && !used.contains(&call.entry.call_id)
+            })
+        }
     }
 
     pub(super) fn get(&self, call_id: ToolCallId) -> Option<&InheritedCall> {

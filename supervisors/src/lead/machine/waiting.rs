@@ -12,6 +12,7 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{TaskId, ToolCallId};
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::state::WaitState;
 use anthill_contracts::job::wait::{LEAD_TOOLS, Wait, WaitOutcome, Wanted};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput, canonical_json};
@@ -108,10 +109,14 @@ impl<B: Bugs> Lead<B> {
             .request_of(task_id, intent)
             .filter(|_| !is_current)
             .and_then(|request| job.waits.uncollected(task_id, request, &job.tasks));
-        if let Some((wanted, outcome)) =
-            earlier.and_then(|earlier| Some((earlier.wait.wanted.clone(), earlier.outcome.clone()?)))
-        {
-            self.record_wait((task_id, intent), wanted, None);
+        let Some(WaitState { wait, outcome, .. }) = earlier.cloned() else {
+            return;
+        };
+        let wait_ms = wait.until.map(|until| until.0.saturating_sub(self.record.now.0));
+        if outcome.is_some() || job.waits.queued(&job.tasks).any(|queued| *queued == wait) {
+            self.record_wait((task_id, intent), wait.wanted, wait_ms);
+        }
+        if let Some(outcome) = outcome {
             self.end_wait(
                 task_id,
                 WaitOutcome {
@@ -226,6 +231,13 @@ impl<B: Bugs> Lead<B> {
         let beside = self.delegations_beside(from, intent);
         self.start_wait((from.task_id, intent), call)?;
         for (intent, call, ruling) in beside {
+            let job = &self.record.job;
+            if self
+                .request_of(from.task_id, &intent)
+                .is_some_and(|request| job.waits.uncollected(from.task_id, request, &job.tasks).is_some())
+            {
+                continue;
+            }
             // The agent gets the error when it reaches this call.
             if self.start_wait((from.task_id, &intent), call).is_err() {
                 break;

@@ -103,7 +103,11 @@ impl Waits {
 
     /// Returns a task's equal call whose outcome it has not recorded.
     pub fn uncollected(&self, task_id: TaskId, request: Digest, tasks: &Tasks) -> Option<&WaitState> {
-        let mut calls = self.overtaken.iter().chain(self.calls.get(&task_id));
+        let mut calls = self
+            .overtaken
+            .iter()
+            .chain(self.calls.get(&task_id))
+            .chain(self.queued.get(&task_id).into_iter().flatten());
         calls.find(|call| {
             (call.wait.task_id, call.wait.request) == (task_id, Some(request))
                 && Conversation::of(task_id, tasks) == Some(call.by)
@@ -189,7 +193,12 @@ impl Waits {
         if current.is_some_and(|current| current.outcome.is_none() && current.wait.subtask().is_some()) {
             self.queued.entry(wait.task_id).or_default().push_back(state);
         } else {
-            self.queued.remove(&wait.task_id);
+            // A program collects its delegations in any order.
+            self.queued.entry(wait.task_id).and_modify(|queued| {
+                queued.retain(|other| {
+                    other.by == by && other.wait.request.is_some() && other.wait.wanted != wait.wanted
+                })
+            });
             let before = self.calls.insert(wait.task_id, state);
             self.overtaken
                 .extend(before.filter(|before| before.wait.request.is_some() && before.outcome.is_some()));
@@ -234,7 +243,12 @@ impl Waits {
         if let (Some(state), StepKind::Tool { call_id, .. }) = (self.calls.get(&task_id), &step.kind)
             && state.wait.call_id == *call_id
         {
-            match self.queued.get_mut(&task_id).and_then(VecDeque::pop_front) {
+            match self
+                .queued
+                .get_mut(&task_id)
+                .filter(|_| state.wait.request.is_none())
+                .and_then(VecDeque::pop_front)
+            {
                 Some(next) => self.calls.insert(task_id, next),
                 None => self.calls.remove(&task_id),
             };

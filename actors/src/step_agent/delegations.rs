@@ -1,0 +1,52 @@
+//! Finds the delegations that a worker or a Rust agent has asked for at the same time, so that they start together.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::id::{StepId, ToolCallId};
+use anthill_contracts::job::wait::DELEGATE;
+use anthill_contracts::ports::tool::ToolCall;
+
+use super::own_steps::call_of_tool;
+use super::state::Running;
+use crate::inbox::Inbox;
+
+/// The longest gap between requests that count as concurrent.
+const GAP: Duration = Duration::from_millis(100);
+
+/// The delegations in a task's inbox.
+pub(super) struct QueuedDelegations {
+    inbox: Arc<Inbox>,
+    /// The requests that a replay answers.
+    recorded: BTreeSet<Digest>,
+}
+
+impl QueuedDelegations {
+    pub(super) fn of(running: &Running) -> Option<Self> {
+        Some(Self {
+            inbox: running.inbox.clone()?,
+            recorded: running.machine.recorded_requests(),
+        })
+    }
+
+    /// Waits until no more arrive, and returns those that are not on record. The size of the inbox limits the wait.
+    pub(super) async fn gather(self, step_id: StepId) -> Vec<(ToolCallId, ToolCall)> {
+        let mut calls = Vec::new();
+        loop {
+            tokio::time::sleep(GAP).await;
+            let queued = self.inbox.calls_of(DELEGATE);
+            if queued.len() <= calls.len() {
+                break;
+            }
+            calls = queued;
+        }
+        let new = calls.into_iter().map(call_of_tool).filter_map(|call| {
+            let request = Digest::of(&serde_json::to_vec(&call).ok()?);
+            (!self.recorded.contains(&request))
+                .then(|| (ToolCallId::derive(step_id, DELEGATE, &request.to_string()), call))
+        });
+        new.collect()
+    }
+}
