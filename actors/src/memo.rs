@@ -9,8 +9,9 @@ use anthill_contracts::job::bundle::{CLAIM_TOOL, CheckSpec, EVERY_TOOL, RoleInpu
 use anthill_contracts::job::coverage::Coverage;
 use anthill_contracts::job::plan::{Item, PlanNode};
 use anthill_contracts::job::spec::JobSpec;
-use anthill_contracts::job::wait::LEAD_TOOLS;
+use anthill_contracts::job::wait::{DELEGATE, EXPAND, LEAD_TOOLS};
 use anthill_contracts::ports::native::Natives;
+use anthill_contracts::ports::sources::Listing;
 use anthill_contracts::ports::tool::EffectClass;
 use serde_json::{Value, json};
 
@@ -43,6 +44,14 @@ pub fn memo_key(
     input: MemoInput<'_>,
 ) -> Option<Digest> {
     let role = roles.get(node.role.as_ref()?)?;
+    if let (Some(table), MemoInput::Item(row)) = (spec.table(), input) {
+        let key = table.layout.key.map(|_| (&spec.name, &row.label));
+        return Some(Digest::of(
+            json!([table.context?, models(spec, &role.spec), key, row.value])
+                .to_string()
+                .as_bytes(),
+        ));
+    }
     if role.spec.run != Run::Model {
         return None;
     }
@@ -97,6 +106,43 @@ pub fn memo_key(
         // Work that a check has accepted by other answers is not accepted by these.
         parts["answers"] = json!(answers);
     }
+    Some(Digest::of(parts.to_string().as_bytes()))
+}
+
+/// Returns the hash of all that a row's result depends on, besides its cells, its model and what its tools return.
+///
+/// There is none if rows work together, or if a worker's code may have changed unseen and no key says to run each row once.
+pub fn context_of_rows(
+    spec: &JobSpec,
+    node: &PlanNode,
+    roles: &Roles,
+    documents: &Listing,
+) -> Option<Digest> {
+    let has_key = spec.rows.as_ref()?.key.is_some();
+    let mut members = Vec::new();
+    for name in roles.bundle().with_delegates(node.roles()) {
+        let role = roles.get(name)?;
+        let coordinates = |tool: &str| {
+            tool == CLAIM_TOOL || LEAD_TOOLS.contains(&tool) && ![DELEGATE, EXPAND].contains(&tool)
+        };
+        if role.spec.tools.iter().any(|tool| coordinates(tool))
+            || matches!(&role.spec.run, Run::Worker(worker) if worker.version.is_none() && !has_key)
+        {
+            return None;
+        }
+        members.push(json!([name, role.digest, opinion(spec, node, (roles, role))]));
+    }
+    let bundle = roles.bundle();
+    let parts = json!([
+        members,
+        bundle.name,
+        bundle.tools,
+        bundle.files,
+        spec.goal,
+        spec.all_params(),
+        spec.work.settings(),
+        documents
+    ]);
     Some(Digest::of(parts.to_string().as_bytes()))
 }
 

@@ -14,6 +14,9 @@ use anthill_contracts::ports::native::{
 use anthill_contracts::ports::sources::Sources;
 use serde_json::{Map, Value, json};
 
+/// The kind of a table's row, and its key in the material's data. It is no piece, because pieces may be left out of a prompt.
+pub(crate) const ROW: &str = "row";
+
 /// Under which name a role that proposes changes is given what it changes.
 pub(crate) const TARGET: &str = "target";
 
@@ -36,6 +39,13 @@ struct Shown {
 impl Composer for Plain {
     fn begin(&self, task: &TaskView, sources: &dyn Sources) -> Result<Box<dyn Composition>, NativeError> {
         let mut material = match (self.input, &task.item) {
+            (_, Some(item)) if task.spec.rows.is_some() => {
+                let mut material = material(ROW, "");
+                material
+                    .data
+                    .insert(ROW.to_owned(), item.value.clone().unwrap_or_default());
+                material
+            }
             (RoleInput::Item, Some(item)) => match &item.document {
                 Some(slice) => Material {
                     pieces: listed::read(sources, slice)?.into_iter().map(piece_of).collect(),

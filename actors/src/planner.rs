@@ -24,11 +24,13 @@ use crate::prompts::WorkOrder;
 
 mod estimate;
 mod graph;
+mod rows;
 mod spec;
 mod subplans;
 mod validate;
 
 pub use estimate::Costing;
+pub use rows::with_rows_plan;
 pub use spec::{asking, is_advised, is_for_workers, validate_spec, with_defaults};
 pub use subplans::{another_round, collapse, expand, free_name};
 pub use validate::{PlanFlaw, validate};

@@ -462,7 +462,16 @@ impl WorkerBehavior {
             _ => &answer.text,
         };
         let value = match gathered.role.contract(takes_lessons) {
-            Some(contract) => answer::parse_answer(text, contract)?,
+            Some(contract) => answer::parse_answer(text, contract).map_err(|mut violations| {
+                // The prompt of a row has no schema, and a server may ignore that of the request.
+                if self.task.spec.rows.is_some() {
+                    violations.push(Violation {
+                        reason: ReasonCode::ContractViolation,
+                        detail: format!("expected this JSON Schema: {}", contract.schema.schema),
+                    });
+                }
+                violations
+            })?,
             // Any text would do, so the way it ended is all that tells a whole one.
             None if answer.ending != Ending::Whole => {
                 return Err(AnswerError::Violations(vec![Violation {

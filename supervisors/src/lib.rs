@@ -8,6 +8,7 @@ pub mod lead;
 pub mod metrics;
 pub mod node;
 pub mod outages;
+pub mod table;
 pub mod tenant;
 #[cfg(test)]
 mod testing;

@@ -67,6 +67,7 @@ mod draft;
 mod outcome_replay;
 mod parked;
 mod resuming;
+mod rows;
 mod runs;
 mod verdicts;
 mod workspace;
@@ -291,10 +292,13 @@ impl Node {
     pub async fn submit_with(
         &self,
         job_id: JobId,
-        spec: Arc<JobSpec>,
+        mut spec: Arc<JobSpec>,
         provenance: Provenance,
     ) -> Result<JobRun, UserError> {
         let (bundles, is_fork) = (&self.services.ports.bundles, provenance.fork.is_some());
+        if !is_fork {
+            rows::forget_table(&mut spec);
+        }
         let is_kept = is_fork && !matches!(spec.bundle, Some(BundleRef::Folder(_)));
         let (spec, bundle) = if is_kept {
             bundles.of_fork(spec, &*self.arguments.store).await?
@@ -303,6 +307,7 @@ impl Node {
         };
         let spec = draft::apply(spec, bundle.roles.bundle(), &*self.arguments.policy, is_fork)?;
         let spec = planner::with_defaults(spec, bundle.roles.bundle());
+        let spec = planner::with_rows_plan(spec, bundle.roles.bundle())?;
         planner::validate_spec(&spec, &bundle.roles)?;
         let (spec, bundle, choices) = if is_kept {
             (spec, bundle, Vec::new())
@@ -314,6 +319,7 @@ impl Node {
             return self.start_call(job_id, spec, &bundle).await;
         }
         let sources = self.open(&spec, Listing::Demanded).await?;
+        let (spec, table) = Box::pin(self.load_table(Some(job_id), spec, &bundle.roles)).await?;
         let (spec, copy) = if is_fork {
             (spec, Vec::new())
         } else {
@@ -337,6 +343,7 @@ impl Node {
             bundle: [
                 spec.bundle.as_ref().map_or_else(Vec::new, |_| bundle.bodies()),
                 copy,
+                table,
             ]
             .concat(),
             opening,
@@ -358,11 +365,14 @@ impl Node {
 
     /// Says what a job would do here and what it may cost, and does none of it.
     pub async fn forecast(&self, spec: JobSpec) -> Result<Forecast, UserError> {
-        let (spec, bundle) = self.services.ports.bundles.of_new(Arc::new(spec)).await?;
+        let (mut spec, bundle) = self.services.ports.bundles.of_new(Arc::new(spec)).await?;
+        rows::forget_table(&mut spec);
         let spec = planner::with_defaults(spec, bundle.roles.bundle());
+        let spec = planner::with_rows_plan(spec, bundle.roles.bundle())?;
         planner::validate_spec(&spec, &bundle.roles)?;
         let (spec, bundle, choices) = Box::pin(self.choose(spec, bundle)).await?;
         let sources = self.open(&spec, Listing::Spared).await?;
+        let (spec, _) = self.load_table(None, spec, &bundle.roles).await?;
         let models = Arc::clone(&self.arguments.models);
         let working = tokio::task::spawn_blocking(move || {
             forecast::of(&spec, &bundle.roles, &sources.list()?, &*models)

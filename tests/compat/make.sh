@@ -325,6 +325,16 @@ effects_data() {
     expect 3 anthill run effects.toml --policy shop.toml </dev/null
 }
 
+# Leaves a table with a row that has failed on two models.
+table_data() {
+    printf -- '---\nanthill: {fields: {mood: [calm]}}\n---\nRate {{ text }}.\n' >table.md
+    printf 'id,text\n01,fine\n02,odd\n' >table.csv
+    printf '[[rules]]\nwhen = { prompt = "odd" }\ntext = "no"\n[[rules]]\ntext = """{"mood": "calm"}"""\n' | tee other.toml >table.toml
+    expect 3 anthill run table.md --rows table.csv --model scripted/table.toml
+    expect 3 anthill job resume table --model scripted/other.toml
+    expect 0 anthill job cancel table
+}
+
 # Leaves a team whose child job has appended to a shared artifact.
 team_data() {
     mkdir team
@@ -413,6 +423,7 @@ anthill knowledge export knowledge.export >/dev/null
 if anthill help effect >/dev/null 2>&1; then effects_data; fi
 if anthill help run | grep -q -e --workspace; then workspace_data; fi
 if anthill schema role 2>/dev/null | grep -q '"spread"'; then team_data; fi
+if anthill run --help | grep -q -e --rows; then table_data; fi
 
 extras=
 if anthill help serve >/dev/null 2>&1; then

@@ -69,7 +69,7 @@ def test_a_verdict_on_a_task_and_on_its_job(daemon, page):
     daemon.run("run", str(ROOT / "examples/triage/job.toml")).check_returncode()
     job = f"{daemon.url}/console/jobs/{daemon.jobs()[0]['job_id']}"
     sign_in(page, job, daemon.admin)
-    page.locator("#timeline").get_by_role("link", name="route · ").first.click()
+    page.locator("#timeline").get_by_role("link", name="rows · ").first.click()
     page.get_by_label("Right answer").fill("stations")
     button(page, "Bad").click()
     expect(page.get_by_text("for 1 task. Its lesson is stored.")).to_be_visible()
@@ -408,3 +408,22 @@ def test_a_team_is_drawn_as_a_tree(daemon, page):
     )
     expect(page.locator(".tree ul ul strong")).to_have_text(["researcher"] * 4)
     expect(page.get_by_role("link", name="child job")).to_have_count(2)
+
+
+def test_a_table_is_submitted_shown_as_text_and_downloaded(daemon, page):
+    role = "---\nanthill: {fields: {mood: [calm]}}\n---\nRate {{ text }}."
+    daemon.write("desk/roles/rate.md", role)
+    daemon.write("t.csv", "id,text\n007,<b>Hi</b>\n")
+    daemon.script([{"text": '{"mood": "calm"}'}])
+    sign_in(page, f"{daemon.start().url}/console/jobs/new", daemon.key())
+    page.get_by_label("Rows").set_input_files(daemon.place / "t.csv")
+    page.get_by_label("Bundle").fill("desk")
+    page.get_by_label("Model").fill("scripted/script")
+    button(page, "Submit job").click()
+    page.get_by_role("link", name="Open the result").click()
+    expect(page.locator("td")).to_have_text(
+        ["row 1", "007", "<b>Hi</b>", "calm", "succeeded", ""]
+    )
+    with page.expect_download() as download:
+        page.get_by_role("link", name="Download").click()
+    assert download.value.path().read_text().endswith("calm,succeeded,\n")

@@ -24,6 +24,7 @@ mod node;
 mod reference;
 mod rollouts;
 mod routing;
+mod rows;
 mod same;
 mod served;
 mod servers;

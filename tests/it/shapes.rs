@@ -14,11 +14,11 @@ use crate::manual::{commands, follow};
 mod blackboard;
 mod children;
 mod choices;
-mod context;
+pub(crate) mod context;
 mod coordination;
 mod debate;
 mod reuse;
-mod teams;
+pub(crate) mod teams;
 mod width;
 
 const RUN: [&str; 4] = ["run", "job.toml", "--config", "anthill.toml"];

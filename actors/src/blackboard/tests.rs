@@ -115,7 +115,7 @@ async fn as_many_messages_wait_as_the_bound_allows() {
 #[test]
 fn an_artifact_grows_to_four_mebibytes() {
     let text = "a\n".repeat(2 * 1024 * 1024 - 1);
-    let artifact = super::edits::ArtifactText {
+    let artifact = edits::ArtifactText {
         name: "log",
         version: 1,
         text: &text,

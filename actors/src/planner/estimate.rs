@@ -9,6 +9,7 @@ use anthill_contracts::job::budget::{Amount, Dimension};
 use anthill_contracts::job::bundle::Run;
 use anthill_contracts::job::forecast::NodeCost;
 use anthill_contracts::job::plan::{Item, ListSource, NodeKind, Plan, PlanNode, ROUNDS_USUAL};
+use anthill_contracts::job::rows::OutputField;
 use anthill_contracts::job::shape::{DebateForm, Selector};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::model::Price;
@@ -21,6 +22,11 @@ const DENSITY_MAX: u64 = 2;
 
 /// Tokens of a usual answer, where the limit allows that many.
 const ANSWER_TOKENS: u64 = 500;
+
+/// Tokens around a row, around a cell or a chosen value, and of any other field of its answer.
+const ROW_TOKENS: u64 = 40;
+const CELL_TOKENS: u64 = 10;
+const FIELD_TOKENS: u64 = 40;
 
 /// Elements of a usual list that a node makes.
 const ELEMENTS: u64 = 10;
@@ -80,6 +86,9 @@ impl Costing<'_> {
         if node.kind != NodeKind::Map {
             return (1, false);
         }
+        if let Some(table) = self.spec.table() {
+            return (table.rows(), false);
+        }
         match plan.source_of(node) {
             ListSource::Inputs => (count(self.listed.len()), false),
             ListSource::Written(items) => (count(items.len()), false),
@@ -121,6 +130,13 @@ impl Costing<'_> {
 
     /// Tokens of everything that the tasks of a node are handed.
     fn tokens_to_read(&self, plan: &Plan, node: &PlanNode) -> u64 {
+        if let Some(table) = self.spec.table() {
+            return table.shown_bytes / BYTES_PER_TOKEN
+                + table.rows()
+                    * (ROW_TOKENS
+                        + tokens(self.spec.goal.len())
+                        + CELL_TOKENS * count(table.layout.shown.len()));
+        }
         let per_task_max = u64::from(self.spec.work.context_tokens_max);
         if node.kind == NodeKind::Map {
             return match plan.source_of(node) {
@@ -144,7 +160,17 @@ impl Costing<'_> {
     }
 
     fn answer_tokens(&self) -> u64 {
-        ANSWER_TOKENS.min(u64::from(self.spec.work.answer_tokens_max))
+        let of_field = |field: &OutputField| match field {
+            OutputField { key: None, .. } => ANSWER_TOKENS,
+            _ if field.choices.is_empty() => FIELD_TOKENS,
+            _ => CELL_TOKENS,
+        };
+        self.spec
+            .table()
+            .map_or(ANSWER_TOKENS, |table| {
+                table.layout.fields.iter().map(of_field).sum()
+            })
+            .min(u64::from(self.spec.work.answer_tokens_max))
     }
 
     fn priced(&self, model: &ModelName, usual: Usual) -> Amount {
@@ -269,7 +295,7 @@ struct Usual {
 /// Tokens of what a role is told whatever it works on.
 fn words_of(role: &ReadyRole) -> u64 {
     let contract = role
-        .contract(true)
+        .contract(role.spec.columns.is_empty() || role.spec.has_verifier())
         .map_or(0, |contract| contract.schema.schema.to_string().len());
     let user = role.spec.user.as_ref().map_or(0, String::len);
     tokens(role.spec.system.len() + user + contract)

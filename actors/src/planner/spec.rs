@@ -42,7 +42,7 @@ pub fn is_for_workers(bundle: &Bundle) -> bool {
 
 /// Returns a spec with the defaults that depend on its bundle.
 pub fn with_defaults(mut spec: Arc<JobSpec>, bundle: &Bundle) -> Arc<JobSpec> {
-    if spec.work.has_open_steps() {
+    if spec.work.has_open_steps() || spec.work.has_default_answer_limit() {
         Arc::make_mut(&mut spec).work.settle_steps(is_for_workers(bundle));
     }
     spec
@@ -83,7 +83,7 @@ fn texts(spec: &JobSpec, is_for_workers: bool) -> Result<(), UserError> {
             "knowledge.kind: use 1 to 63 characters of a-z, 0-9, - and _",
         ));
     }
-    if spec.goal.trim().is_empty() {
+    if spec.goal.trim().is_empty() && spec.rows.is_none() {
         return Err(refused(
             "goal is empty: describe what you want, usually as a question",
         ));
@@ -257,7 +257,17 @@ fn inputs(spec: &JobSpec, roles: &Roles) -> Result<(), UserError> {
     let plans = plans(spec, roles);
     let mut nodes = plans.iter().flat_map(Plan::iter);
     let reads = nodes.any(|node| reads_documents(node, roles));
-    if spec.inputs.is_empty() && reads {
+    let mut named = plans
+        .iter()
+        .flat_map(Plan::iter)
+        .filter_map(|node| roles.get(node.role.as_ref()?));
+    if let Some(role) = named.find(|role| !role.spec.columns.is_empty() && spec.rows.is_none()) {
+        return Err(refused(format!(
+            "the role `{}` names the column `{}`: give it a table with `--rows FILE`",
+            role.name, role.spec.columns[0]
+        )));
+    }
+    if spec.inputs.is_empty() && reads && spec.rows.is_none() {
         return Err(refused("inputs is empty: specify a directory or file to read"));
     }
     if spec.workspace.is_some() && spec.inputs.len() != 1 {

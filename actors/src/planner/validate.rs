@@ -79,6 +79,10 @@ impl PlanFlaw {
 /// model) only where a person wrote the plan and can write a smaller one. A template with too small a budget goes as
 /// far as it comes and ends in a partial result. `documents` bounds what is known to be there to read.
 pub fn validate(plan: &Plan, spec: &JobSpec, (roles, documents): (&Roles, usize)) -> Vec<PlanFlaw> {
+    // Nobody writes the plan of a table.
+    if spec.rows.is_some() {
+        return Vec::new();
+    }
     let (plan, flaws) = &expand(plan, roles.bundle());
     if !flaws.is_empty() {
         return flaws.clone();

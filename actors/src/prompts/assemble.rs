@@ -23,6 +23,7 @@ use serde_json::Value as Json;
 
 use super::turns::{self, Drafted, FenceNames};
 use super::{Manifest, Part, WorkOrder, body, compaction, fence, signals};
+use crate::plain::ROW;
 use crate::step_loop::{POST_ARTIFACT, Turn};
 
 /// Tokens that a provider adds to a message for its frame.
@@ -181,7 +182,8 @@ fn first_turn(
     pieces: &[Piece],
     left_out: usize,
 ) -> Result<String, anthill_bundle::roles::NotReady> {
-    let body = body::of(pieces, order.material.ranking);
+    let row = order.material.data.get(ROW).and_then(Json::as_object);
+    let body = row.map_or_else(|| body::of(pieces, order.material.ranking), fence::cells);
     let contract = order.role.contract(order.takes_lessons);
     let common = context! {
         goal => order.goal.as_str(),
@@ -197,7 +199,10 @@ fn first_turn(
         about => "What there is to work on",
     };
     let words = context! { ..Value::from(Serde(&order.material.words)), ..common };
-    order.roles.user(&order.role, words)
+    match row {
+        Some(_) => order.roles.row(&order.role, words),
+        None => order.roles.user(&order.role, words),
+    }
 }
 
 /// A request under construction.

@@ -5,6 +5,7 @@
 //! name is drawn again.
 
 use anthill_contracts::digest::Digest;
+use serde_json::{Map, Value};
 
 /// A name for the fence around this text, which does not occur in it. One draw is enough unless a text holds 64 bits of its
 /// own hash; and no text holds more names than it has bytes, so the draws come to an end.
@@ -29,4 +30,27 @@ pub(crate) fn wrap(text: &str) -> String {
 /// The text between fences of this name.
 pub(super) fn wrap_in(name: &str, text: &str) -> String {
     format!("<<<data {name}>>>\n{text}\n<<<end {name}>>>")
+}
+
+/// Returns the cells of a row as they are, each below a line with its column. The mark of these lines is in no cell.
+pub(super) fn cells(row: &Map<String, Value>) -> String {
+    let cells: Vec<[String; 2]> = row
+        .iter()
+        .map(|(column, value)| {
+            [
+                column.clone(),
+                value.as_str().map_or_else(|| value.to_string(), str::to_owned),
+            ]
+        })
+        .collect();
+    let all = cells.as_flattened().concat();
+    let name = name(&all);
+    let mark = (4..name.len())
+        .map(|length| &name[..length])
+        .find(|mark| !all.contains(mark))
+        .unwrap_or(&name);
+    let lines = cells
+        .iter()
+        .flat_map(|[column, text]| ["<<<", mark, " ", column, ">>>\n", text, "\n"]);
+    lines.chain(["<<<", mark, ">>>"]).collect()
 }

@@ -64,7 +64,7 @@ impl AgentState {
         };
         // Only a limit that the job has chosen overrides the agent's own.
         if let Some(own) = question.answer_tokens_max
-            && self.arguments.spec.work.answer_tokens_max == WorkSpec::default().answer_tokens_max
+            && self.arguments.spec.work.has_default_answer_limit()
         {
             request.answer_tokens_max = own.clamp(1, WorkSpec::ANSWER_TOKENS_MAX);
         }

@@ -24,7 +24,7 @@ use serde_json::{Map, Value};
 
 use super::{WorkerBehavior, WorkerTask, earlier_effects, load};
 use crate::inbox::Listener;
-use crate::plain::TARGET;
+use crate::plain::{ROW, TARGET};
 use crate::program_loop::{Answered, Record, RecordedCall, StoredReply};
 use crate::prompts::{leading_header, lines_of, ways_of};
 use crate::step_agent::{AgentPorts, Behavior as _, POST_ARTIFACT, Prepared, StartedProgram};
@@ -117,10 +117,14 @@ fn variables(task: &WorkerTask) -> Variables {
 
 /// What there is to work on, for a program that reads text: what it changes comes first.
 fn text(material: &Material) -> String {
-    let target = material.data.get(TARGET).map(|target| match target {
-        Value::String(text) => text.clone(),
-        data => format!("{data:#}"),
-    });
+    let target = material
+        .data
+        .get(TARGET)
+        .or_else(|| material.data.get(ROW))
+        .map(|target| match target {
+            Value::String(text) => text.clone(),
+            data => format!("{data:#}"),
+        });
     let pieces = material.pieces.iter().map(|piece| piece.text.trim_end());
     target
         .as_deref()

@@ -5,6 +5,7 @@
 
 use anthill_contracts::job::comparison::Comparison;
 use anthill_contracts::job::plan::Plan;
+use anthill_contracts::job::rows::BatchResults;
 use anthill_contracts::job::why::Why;
 use anthill_contracts::knowledge::report::{KnowledgeStats, Reach, SignalLife, SignalRow};
 use anthill_contracts::ports::calls::CallView;
@@ -50,7 +51,7 @@ decode!(
     JobView,
     KnowledgeStats
 );
-decode!(Page<Rollout>, ShadowReport);
+decode!(BatchResults, Page<Rollout>, ShadowReport);
 decode!(
     Plan,
     Reach,

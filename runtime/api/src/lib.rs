@@ -32,6 +32,7 @@ mod rollouts;
 mod route;
 mod server;
 mod shares;
+mod tables;
 pub mod team;
 #[cfg(test)]
 mod testing;

@@ -9,6 +9,8 @@ use std::sync::Arc;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::bundle::Bundle;
+use anthill_contracts::job::rows::BatchResults;
+use anthill_contracts::job::table::Cell;
 use anthill_contracts::ports::colony::PrivatePath;
 use axum::body::{self, Body, Bytes};
 use axum::extract::Request;
@@ -36,13 +38,14 @@ const MACHINE_ROUTES: [&str; 5] = [
 ];
 
 /// The fields that hold what a user or a model wrote. An approver, for one, must see a call's real arguments.
-const USER_FIELDS: [&str; 29] = [
+const USER_FIELDS: [&str; 31] = [
     "about",
     "answer",
     "args",
     "arguments",
     "at",
     "because",
+    "cells",
     "choices",
     "contracts",
     "delta",
@@ -55,6 +58,7 @@ const USER_FIELDS: [&str; 29] = [
     "instructions",
     "items",
     "label",
+    "layout",
     "name",
     "output",
     "params",
@@ -98,6 +102,21 @@ pub(crate) async fn redact(session: Session, request: Request, next: Next) -> Re
         }
         _ if is_body => rewrite(response, |text| in_body(text, &paths)).await,
         _ => Ok(response),
+    }
+}
+
+/// Filters the results of a table before they become a file, which may be compressed.
+pub(crate) fn in_batch(batch: &mut BatchResults, paths: &[PrivatePath]) {
+    for row in &mut batch.rows {
+        row.error = row
+            .error
+            .as_ref()
+            .map(|error| redacted(error, paths, Origin::Daemon).into_owned());
+        for cell in &mut row.output {
+            if let Cell::Text(text) | Cell::Json { json: text } = cell {
+                *text = redacted(text, paths, Origin::User).into_owned();
+            }
+        }
     }
 }
 

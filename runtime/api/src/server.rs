@@ -197,6 +197,7 @@ fn table() -> Vec<Route> {
         inspection::routes(),
         calls::routes(),
         artifacts::routes(),
+        crate::tables::routes(),
         knowledge::routes(),
         mcp::routes(),
         workers::routes(),

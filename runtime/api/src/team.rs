@@ -38,7 +38,12 @@ impl TeamMember {
         let mut children = 0;
         for member in Self::ordered(job_id, &jobs.plan(job_id).await?, tasks) {
             let mut below = Vec::new();
-            if let Some(child) = member.task.child.as_ref().filter(|_| children < CHILDREN_MAX) {
+            if let Some(child) = member
+                .task
+                .child
+                .as_ref()
+                .filter(|child| children < CHILDREN_MAX && child.usage.rows.is_none())
+            {
                 children += 1;
                 match futures::future::try_join(jobs.plan(child.job_id), jobs.tasks(child.job_id)).await {
                     Ok((plan, tasks)) => below = Self::ordered(child.job_id, &plan, tasks),

@@ -10,11 +10,14 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::Request;
 use futures::StreamExt as _;
+use futures::stream;
 use futures::stream::BoxStream;
 use http::HeaderMap;
 use http::header::CONTENT_LENGTH;
+use schemars::JsonSchema;
+use serde::Deserialize;
 
-use crate::extract::Session;
+use crate::extract::{InQuery, Session};
 use crate::problem::Problem;
 use crate::route::Route;
 use crate::wire::OCTETS;
@@ -27,15 +30,57 @@ pub(crate) fn routes() -> Vec<Route> {
     let summary = "Upload documents as a tar, tar.gz or zip archive; returns the name that jobs use for them";
     vec![
         Route::post("/v1/uploads", Role::Developer, summary, take)
+            .query::<UploadQuery>()
             .takes_bytes(OCTETS, ARCHIVE_BYTES_MAX)
             .answers::<Upload>(),
     ]
 }
 
-async fn take(session: Session, request: Request) -> Result<Json<Upload>, Problem> {
+#[derive(Deserialize, JsonSchema)]
+struct UploadQuery {
+    /// If set, the body is one file with this name, and no archive.
+    name: Option<String>,
+}
+
+async fn take(
+    session: Session,
+    InQuery(query): InQuery<UploadQuery>,
+    request: Request,
+) -> Result<Json<Upload>, Problem> {
     check_length(request.headers(), ARCHIVE_BYTES_MAX)?;
-    let archive = bounded(request.into_body(), ARCHIVE_BYTES_MAX);
+    let wrapping = query
+        .name
+        .map(|name| tar_around(&name, request.headers()))
+        .transpose()?;
+    let mut archive = bounded(request.into_body(), ARCHIVE_BYTES_MAX);
+    if let Some([start, end]) = wrapping {
+        archive = stream::iter([Ok(start)])
+            .chain(archive)
+            .chain(stream::iter([Ok(end)]))
+            .boxed();
+    }
     Ok(Json(session.colony.uploads.take(archive).await?))
+}
+
+/// Returns the bytes before and after a body that make it a tar archive of one file.
+fn tar_around(name: &str, headers: &HeaderMap) -> Result<[Vec<u8>; 2], UserError> {
+    const BLOCK: usize = 512;
+    let invalid = |message| UserError::new(&codes::REQUEST_INVALID, message);
+    let length = headers
+        .get(CONTENT_LENGTH)
+        .and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
+    let length = length.ok_or_else(|| invalid("the upload of one file needs the header `content-length`"))?;
+    let mut header = tar::Header::new_gnu();
+    header
+        .set_path(name)
+        .map_err(|_| invalid("invalid `name`: expected a file name of 1 to 100 bytes"))?;
+    header.set_size(length as u64);
+    header.set_mode(0o600);
+    header.set_cksum();
+    Ok([
+        header.as_bytes().to_vec(),
+        vec![0; length.next_multiple_of(BLOCK) - length + 2 * BLOCK],
+    ])
 }
 
 /// Refuses a body that says beforehand that it is too long, and reads none of it.

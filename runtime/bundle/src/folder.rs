@@ -34,6 +34,7 @@ use serde::{Deserialize, Serialize};
 use crate::written::{self, Misread};
 
 mod contracts;
+mod fields;
 mod grants;
 mod knowledge;
 mod layout;

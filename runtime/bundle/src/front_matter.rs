@@ -153,6 +153,9 @@ pub struct Own {
     pub restarts: Option<u32>,
     /// Makes a failed subtask of this role fail the task that delegated it, and cancel that task's other subtasks.
     pub required: bool,
+    /// The fields of its answer, instead of `output`. Each is `string`, `number`, `integer`, `boolean`, a list of allowed values, a
+    /// sentence that describes a string, or a JSON Schema. The instructions can then name the columns of a table as `{{ COLUMN }}`.
+    pub fields: Map<String, Value>,
 }
 
 impl Own {

@@ -374,6 +374,14 @@ impl Roles {
         }
     }
 
+    /// Returns the first message for a row of a table.
+    pub fn row(&self, role: &ReadyRole, words: Value) -> Result<String, NotReady> {
+        match role.spec.user {
+            Some(_) => self.user(role, words),
+            None => self.filled(templates::ROW.0, words),
+        }
+    }
+
     /// The turn that tells a model what was wrong with its answer.
     pub fn rejected(&self, words: Value) -> Result<String, NotReady> {
         self.filled("rejected", words)

@@ -21,8 +21,11 @@ pub(crate) const PARTS: &[(&str, &str)] = &[
     ("user", include_str!("../prompts/user.j2")),
 ];
 
+/// The message for a row of a table. It is none of [`PARTS`], which are in the digest of every role.
+pub(crate) const ROW: (&str, &str) = ("#row", include_str!("../prompts/row.j2"));
+
 /// What the standing instructions of every role may name.
-const SYSTEM_WORDS: &[&str] = &["can_post", "lessons", "params"];
+pub(crate) const SYSTEM_WORDS: &[&str] = &["can_post", "lessons", "params"];
 
 /// What the first turn of every role may name, beside what its composer gives.
 const USER_WORDS: &[&str] = &[
@@ -137,7 +140,7 @@ fn parse_parts() -> Environment<'static> {
     environment.set_fuel(Some(FUEL));
     environment.set_auto_escape_callback(|_| AutoEscape::None);
     environment.set_syntax(whitespace());
-    for (name, text) in PARTS {
+    for (name, text) in PARTS.iter().chain([&ROW]) {
         environment
             .add_template(name, text)
             .expect("the parts are compiled in, and every one is filled by a test");

@@ -30,6 +30,7 @@ mod prices;
 mod reload;
 mod role;
 mod rollout;
+mod rows;
 mod run;
 mod schema;
 mod serve;
@@ -46,6 +47,7 @@ use std::path::{Path, PathBuf};
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, ModelName, TenantId};
 use anthill_contracts::job::posted::Cursor;
+use anthill_contracts::job::table::TableFormat;
 use anthill_contracts::ports::store::JobStatus;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
@@ -56,7 +58,7 @@ use indicatif::MultiProgress;
 use crate::call::{self, Call};
 use crate::config::{self, Config, LogFormat, Overrides};
 use crate::console::{Console, Failure};
-use crate::job_file::BudgetFlag;
+use crate::job_file::{BudgetFlag, RowFlags};
 use crate::setting::Setting;
 use crate::{logging, own_output};
 
@@ -572,7 +574,7 @@ pub struct PlanArguments {
 /// What `run` and `plan` share.
 #[derive(Debug, Args)]
 pub struct JobArguments {
-    /// Job file (TOML or JSON), or an agent file (Markdown) or a directory of roles with `--goal`; if omitted, `--input` and `--goal` define a job for the built-in `brief` bundle
+    /// Job file (TOML or JSON), or an agent file (Markdown) or a directory of roles with `--goal` or `--rows`; if omitted, `--input` and `--goal` define a job for the built-in `brief` bundle
     #[arg(value_name = "JOB")]
     pub job: Option<PathBuf>,
     /// File or directory to read instead of the job's inputs; can be repeated
@@ -584,6 +586,9 @@ pub struct JobArguments {
     /// Override the job's model
     #[arg(long, value_name = "PROVIDER/NAME")]
     pub model: Option<ModelName>,
+    /// Its table.
+    #[command(flatten)]
+    pub rows: RowFlags,
 }
 
 /// What `run` and `job resume` share.
@@ -691,8 +696,11 @@ pub enum JobCommand {
         #[arg(long, value_name = "N")]
         step: Option<u32>,
     },
-    /// Resume a job that was interrupted, paused or killed
+    /// Resume a job that was interrupted, paused or killed, or retry its failed rows
     Resume {
+        /// For a table: the model for the rows that have failed or not run
+        #[arg(long, value_name = "PROVIDER/NAME")]
+        model: Option<ModelName>,
         /// Job ID, ID prefix, or name (selects the newest job with that name)
         job: String,
         /// What the end is given and shown.
@@ -743,6 +751,24 @@ pub enum JobCommand {
     ///
     /// The verdict replaces a check's score or an earlier verdict as evidence for the lessons that the agent was shown.
     Verdict(VerdictArguments),
+    /// Print a job's table with its results so far
+    Rows {
+        /// Job ID, ID prefix, or name (selects the newest job with that name)
+        job: String,
+        /// csv, tsv, xlsx or jsonl [default: the job's, or jsonl with `--json`]
+        #[arg(long)]
+        format: Option<TableFormat>,
+    },
+    /// Record each changed answer in a job's output table as a verdict, which teaches later rows
+    Correct {
+        /// Job ID, ID prefix, or name (selects the newest job with that name)
+        job: String,
+        /// The corrected table; rows may be sorted or left out
+        file: PathBuf,
+        /// Also rate the file's unchanged rows as good
+        #[arg(long)]
+        reviewed: bool,
+    },
     /// Run a job again from its record, with changes, and show the difference
     ///
     /// Each task of the new job is served the recorded answers and lessons until its first different request, and runs live from

@@ -12,7 +12,7 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::job::bundle::{Bundle, BundleRef};
-use anthill_contracts::job::spec::{InputSpec, JobSpec};
+use anthill_contracts::job::spec::{InputSpec, JobSpec, Shape};
 use anthill_contracts::ports::colony::{Colony, JobControl, JobReads, Uploads};
 use anthill_contracts::ports::identity::Caller;
 use anthill_daemon::services::cluster::Cluster;
@@ -228,9 +228,14 @@ impl Workplace {
     /// first, and its bundle is the one that the daemon has under the same name.
     pub(crate) async fn addressed(
         &self,
-        spec: JobSpec,
+        mut spec: JobSpec,
         (bundle, data_dir): (&Bundle, &Path),
     ) -> Result<JobSpec, UserError> {
+        if spec.rows.is_some() {
+            // The node makes the plan from its own version of the bundle.
+            spec.plan = None;
+            spec.shape = Shape::Auto;
+        }
         let is_named =
             matches!(&spec.bundle, Some(BundleRef::Folder(name)) if crate::bundles::borrowed(name).is_some());
         let uploads = match &self.host {
@@ -248,6 +253,13 @@ impl Workplace {
             }
             Host::Away(uploads) => uploads,
         };
+        if let Some(rows) = &mut spec.rows {
+            rows.path = uploads
+                .take(intake::pack(vec![InputSpec::whole(rows.path.clone())]))
+                .await?
+                .path
+                .into();
+        }
         let mut inputs = Vec::new();
         if !spec.inputs.is_empty() {
             let sent = own_output::left_out(data_dir, spec.inputs)?;
@@ -256,11 +268,7 @@ impl Workplace {
                 None => intake::pack(sent),
             };
             let upload = uploads.take(archive).await?;
-            inputs.push(InputSpec {
-                path: upload.path.into(),
-                include: Vec::new(),
-                exclude: Vec::new(),
-            });
+            inputs.push(InputSpec::whole(upload.path.into()));
         }
         Ok(JobSpec {
             inputs,

@@ -4,8 +4,9 @@
 //! cannot work is refused here, before a data directory is opened: a job that is wrong leaves no trace.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use anthill_actors::planner::{validate, validate_spec};
+use anthill_actors::planner::{validate, validate_spec, with_rows_plan};
 use anthill_bundle::written::nearest;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -13,7 +14,9 @@ use anthill_contracts::id::ModelName;
 use anthill_contracts::id::is_name;
 use anthill_contracts::job::budget::{Dimension, Limits, Millis, Usd};
 use anthill_contracts::job::bundle::BundleRef;
+use anthill_contracts::job::rows::RowsSpec;
 use anthill_contracts::job::spec::{InputSpec, JobSpec};
+use anthill_contracts::job::table::TableFormat;
 use anthill_contracts::job::workspace::WorkspaceSpec;
 use anthill_contracts::text_file::without_mark;
 use serde_json::json;
@@ -33,6 +36,71 @@ pub struct JobFlags {
     pub budget: Vec<BudgetFlag>,
     /// A workspace, for a job whose file may have none.
     pub workspace: Option<WorkspaceSpec>,
+    /// Settings that replace those of its `rows`.
+    pub rows: RowFlags,
+}
+
+/// The flags of a job over a table.
+#[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
+pub struct RowFlags {
+    /// Run the role on each row of a CSV, TSV, XLSX, JSON Lines or JSON file
+    #[arg(long, value_name = "FILE", help_heading = "Rows")]
+    pub rows: Option<PathBuf>,
+    /// Column that identifies a row; required if rows write
+    #[arg(long, value_name = "COLUMN", help_heading = "Rows")]
+    pub key: Option<String>,
+    /// Column of expected values, which is hidden from the agent and scores the run
+    #[arg(long, value_name = "[FIELD=]COLUMN", help_heading = "Rows")]
+    pub expected: Option<String>,
+    /// Sheet of a workbook
+    #[arg(long, value_name = "NAME", help_heading = "Rows")]
+    pub sheet: Option<String>,
+    /// Run only N rows, and project the cost of all
+    #[arg(long, value_name = "N", help_heading = "Rows")]
+    pub sample: Option<u64>,
+    /// Format of the output: csv, tsv, xlsx or jsonl [default: the input's]
+    #[arg(long, help_heading = "Rows")]
+    pub format: Option<TableFormat>,
+    /// Run all rows, even those whose result an earlier job has
+    #[arg(long, help_heading = "Rows")]
+    pub fresh: bool,
+}
+
+impl RowFlags {
+    /// Applies the flags to the spec of a file in `folder`.
+    fn apply(self, spec: &mut JobSpec, folder: &Path) -> Result<(), UserError> {
+        let Some(path) = self
+            .rows
+            .clone()
+            .or_else(|| Some(folder.join(&spec.rows.as_ref()?.path)))
+        else {
+            return (self == Self::default()).then_some(()).ok_or_else(|| {
+                UserError::new(&codes::USAGE, "these options need a table: add `--rows FILE`")
+            });
+        };
+        let own = spec.rows.take().unwrap_or_default();
+        spec.rows = Some(Box::new(RowsSpec {
+            path: existing(&path)?,
+            role: own.role,
+            key: self.key.or(own.key),
+            expected: self.expected.or(own.expected),
+            sheet: self.sheet.or(own.sheet),
+            sample: self.sample.or(own.sample),
+            format: self.format.or(own.format),
+            fresh: self.fresh || own.fresh,
+            table: None,
+        }));
+        Ok(())
+    }
+}
+
+impl JobFlags {
+    /// Returns the goal of a job without a file. Rows need none.
+    fn goal(&self) -> Option<&str> {
+        self.goal
+            .as_deref()
+            .or_else(|| self.rows.rows.as_ref().map(|_| ""))
+    }
 }
 
 /// The steps of an agent file in a workspace: the job's budget, at which it pauses, and the most that a task can have, at which it fails.
@@ -137,6 +205,12 @@ pub fn load_or_make(path: Option<&Path>, flags: JobFlags) -> Result<JobSpec, Use
         Some(path) if path.extension().is_some_and(|ending| ending == "md") => return of_agent(path, flags),
         Some(path) if path.is_dir() => return of_team(path, flags),
         Some(path) => return load(path, flags),
+        None if flags.rows.rows.is_some() => {
+            return Err(UserError::new(
+                &codes::USAGE,
+                "rows need a role: use `anthill run ROLE.md --rows FILE`",
+            ));
+        }
         None => {}
     }
     let (Some(input), Some(goal)) = (flags.inputs.first(), &flags.goal) else {
@@ -161,15 +235,19 @@ fn of_agent(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
         let message = format!("the agent file `{}` does not exist", path.display());
         return Err(UserError::new(&codes::SPEC_MISSING, message));
     }
-    let (Some(goal), Some(_)) = (&flags.goal, &flags.model) else {
-        let missing = if flags.goal.is_none() {
-            "--goal TEXT"
-        } else {
-            "--model PROVIDER/NAME"
-        };
-        let message = format!("an agent file needs `{missing}`");
-        return Err(UserError::new(&codes::USAGE, message));
+    let Some(goal) = flags.goal() else {
+        return Err(UserError::new(
+            &codes::USAGE,
+            "an agent file needs `--goal TEXT` or `--rows FILE`",
+        ));
     };
+    // The role of a table may list its own models.
+    if flags.model.is_none() && flags.rows.rows.is_none() {
+        return Err(UserError::new(
+            &codes::USAGE,
+            "an agent file needs `--model PROVIDER/NAME`",
+        ));
+    }
     let name = name_after(&path.with_extension(""));
     let spec = json!({ "name": name.trim_end_matches("-agent"), "goal": goal });
     let mut spec: JobSpec =
@@ -184,7 +262,7 @@ fn of_agent(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
 /// Makes the job that runs a directory of roles.
 fn of_team(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
     let shown = path.display();
-    let Some(goal) = &flags.goal else {
+    let Some(goal) = flags.goal() else {
         let message =
             format!("`{shown}` is a directory: add `--goal TEXT` to run its roles, or name a job file");
         return Err(UserError::new(&codes::USAGE, message));
@@ -202,6 +280,9 @@ fn of_team(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
     let mut spec: JobSpec = serde_json::from_value(json!({ "name": name_after(path), "goal": goal }))
         .map_err(|error| UserError::new(&codes::DEFECT, error))?;
     spec.bundle = Some(BundleRef::Folder(path.to_owned()));
+    if flags.rows.rows.is_some() {
+        return ready(spec, (Path::new(""), "the command line"), flags);
+    }
     spec.budget.steps = Some(TEAM_STEPS);
     spec.work.steps_per_task_max = TEAM_STEPS_PER_TASK;
     let roles = bundles::of_job(&spec)?;
@@ -262,14 +343,13 @@ pub fn ready(
         *bundle = folder.join(&*bundle);
     }
     place_inputs(&mut spec, folder, flags.inputs)?;
+    flags.rows.apply(&mut spec, folder)?;
     if let Some(goal) = flags.goal {
         without_mark(&goal).clone_into(&mut spec.goal);
     }
     if let Some(model) = flags.model {
         // A person who names the model leaves nothing to choose.
-        spec.model = model;
-        spec.routing.models.clear();
-        spec.routing.job_model_only = true;
+        spec.use_only(model);
     }
     if let Some(asked) = flags.workspace {
         spec.workspace.get_or_insert_default().apply |= asked.apply;
@@ -277,6 +357,7 @@ pub fn ready(
     spec.budget = changed(spec.budget, &flags.budget);
     check_limits(&spec.budget)?;
     let roles = bundles::of_job(&spec)?;
+    let spec = Arc::unwrap_or_clone(with_rows_plan(Arc::new(spec), roles.bundle())?);
     validate_spec(&spec, &roles)?;
     if let Some(reason) = spec.plan.iter().find_map(|plan| {
         let wrong = validate(plan, &spec, (&roles, DOCUMENTS));
@@ -297,34 +378,29 @@ pub(crate) fn place_inputs(
     let folder = if replaced.is_empty() {
         folder.to_owned()
     } else {
-        spec.inputs = replaced.into_iter().map(whole).collect();
+        spec.inputs = replaced.into_iter().map(InputSpec::whole).collect();
         PathBuf::new()
     };
     for input in &mut spec.inputs {
-        let path = folder.join(&input.path);
-        input.path = path.canonicalize().map_err(|error| {
-            let shown = path.display();
-            match error.kind() {
-                std::io::ErrorKind::NotFound | std::io::ErrorKind::NotADirectory => UserError::new(
-                    &codes::INPUT_MISSING,
-                    format!("the input `{shown}` does not exist"),
-                ),
-                _ => UserError::new(
-                    &codes::INPUT_UNREADABLE,
-                    format!("the input `{shown}` cannot be read: {error}"),
-                ),
-            }
-        })?;
+        input.path = existing(&folder.join(&input.path))?;
     }
     Ok(())
 }
 
-fn whole(path: PathBuf) -> InputSpec {
-    InputSpec {
-        path,
-        include: Vec::new(),
-        exclude: Vec::new(),
-    }
+fn existing(path: &Path) -> Result<PathBuf, UserError> {
+    path.canonicalize().map_err(|error| {
+        let shown = path.display();
+        match error.kind() {
+            std::io::ErrorKind::NotFound | std::io::ErrorKind::NotADirectory => UserError::new(
+                &codes::INPUT_MISSING,
+                format!("the input `{shown}` does not exist"),
+            ),
+            _ => UserError::new(
+                &codes::INPUT_UNREADABLE,
+                format!("the input `{shown}` cannot be read: {error}"),
+            ),
+        }
+    })
 }
 
 /// Refuses a limit of zero, which is most likely a slip.

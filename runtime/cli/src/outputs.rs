@@ -368,6 +368,11 @@ fn question((spec, bundle): (&JobSpec, &Bundle), seen: impl Fn(PathBuf) -> PathB
             parts.push(globs.join("\n").into_bytes());
         }
     }
+    parts.extend(
+        spec.rows
+            .iter()
+            .map(|rows| seen(real(&rows.path)).into_os_string().into_encoded_bytes()),
+    );
     if bundle.name != bundles::own().bundle().name {
         parts.push(bundle.name.clone().into_bytes());
         parts.push(Value::from(spec.all_params()).to_string().into_bytes());

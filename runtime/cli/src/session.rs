@@ -9,6 +9,7 @@ mod compensating;
 mod items;
 mod patch;
 mod prompt;
+mod table;
 pub(crate) mod watching;
 
 use std::path::PathBuf;
@@ -464,6 +465,16 @@ impl<'a> Session<'a> {
         if row.status != JobStatus::Succeeded {
             return Ok(false);
         }
+        if let Some((files, _)) = table::files(
+            &*self.place.jobs,
+            row,
+            &*self.spec(row.job_id).await?,
+            target.asked,
+        )
+        .await?
+        {
+            return Ok(!results::holds(&target.folder, &files[..1]));
+        }
         let files = self.files(row, target).await?;
         Ok(files.is_some_and(|(_, files)| !results::holds(&target.folder, &files)))
     }
@@ -531,6 +542,17 @@ impl<'a> Session<'a> {
 
     /// Writes the result to its folder, where there is one.
     async fn export(&mut self, row: &JobRow, target: &Target) -> Result<Option<ResultSummary>, Failure> {
+        let spec = self.spec(row.job_id).await?;
+        if let Some((files, rows)) = table::files(&*self.place.jobs, row, &spec, target.asked).await? {
+            self.outputs.announce(target, &files).await?;
+            let mut result = ResultSummary::other(
+                export::write(&target.folder, &files).await?,
+                Vec::new(),
+                row.status,
+            );
+            result.rows = Some(rows);
+            return Ok(Some(result));
+        }
         let Some((body, files)) = self.files(row, target).await? else {
             return Ok(None);
         };

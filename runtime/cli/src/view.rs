@@ -13,6 +13,7 @@ mod live;
 pub(crate) mod older_names;
 pub mod progress;
 pub mod questions;
+pub mod rows;
 pub mod score;
 pub mod summary;
 pub mod tiers;

@@ -19,6 +19,7 @@ mod needs;
 mod outputs;
 mod overview;
 mod rollouts;
+mod rows;
 mod switches;
 mod transcript;
 mod verdict;

@@ -45,19 +45,29 @@ pub(crate) async fn submit(visit: &Visit, request: Request) -> Result<String, Us
         .of(visit.me.tenant.as_ref())
         .try_acquire_owned()
         .map_err(|_| UserError::new(&codes::SERVER_BUSY, "too many uploads are in flight"))?;
-    let (form, files) = read(visit, request).await?;
+    let (form, [files, table]) = read(visit, request).await?;
     let (api, mut spec) = (visit.api.of_tenant(form.get("tenant")), spec_of(&form)?);
     let mut inputs = Vec::from_iter(
         Some(form.get("folder"))
             .filter(|folder| !folder.is_empty())
             .map(|folder| json!({ "path": folder })),
     );
-    if let Some(archive) = packed(files)? {
-        let upload: Value = parse(
+    let upload = async |archive: Vec<u8>| {
+        let mut upload: Value = parse(
             &api.send(api.request(Method::POST, "uploads"), Body::from(archive))
                 .await?,
         )?;
-        inputs.push(json!({ "path": upload["path"] }));
+        Ok::<_, UserError>(upload["path"].take())
+    };
+    if let Some(archive) = packed(files)? {
+        inputs.push(json!({ "path": upload(archive).await? }));
+    }
+    if let Some(archive) = packed(table)? {
+        if spec.get("bundle").is_none() {
+            return Err(invalid("rows need a bundle: choose the one with their role"));
+        }
+        spec["rows"] = spec["rows"].as_object().cloned().unwrap_or_default().into();
+        spec["rows"]["path"] = upload(archive).await?;
     }
     if inputs.is_empty() && spec.get("bundle").is_none() {
         return Err(invalid(
@@ -77,8 +87,8 @@ pub(crate) async fn submit(visit: &Visit, request: Request) -> Result<String, Us
 
 type Files = BTreeMap<String, Vec<u8>>;
 
-/// Reads the fields and files. The CSRF token must come before the first file.
-async fn read(visit: &Visit, mut request: Request) -> Result<(Fields, Files), UserError> {
+/// Reads the fields, the documents and the table. The CSRF token must come before the first file.
+async fn read(visit: &Visit, mut request: Request) -> Result<(Fields, [Files; 2]), UserError> {
     let broken = |error: MultipartError| match error.status() {
         StatusCode::PAYLOAD_TOO_LARGE => invalid(format!(
             "the documents exceed {} MiB: submit them with `anthill run`",
@@ -90,7 +100,8 @@ async fn read(visit: &Visit, mut request: Request) -> Result<(Fields, Files), Us
     let mut parts = Multipart::from_request(request, &())
         .await
         .map_err(|_| invalid("expected a form with files"))?;
-    let (mut form, mut files) = (Fields::default(), Files::new());
+    let mut form = Fields::default();
+    let mut files = <[Files; 2]>::default();
     while let Some(part) = parts.next_field().await.map_err(broken)? {
         let Some(name) = part.file_name().map(|name| name.replace("%22", "\"")) else {
             let name = part.name().unwrap_or_default().to_owned();
@@ -101,7 +112,7 @@ async fn read(visit: &Visit, mut request: Request) -> Result<(Fields, Files), Us
         visit.check_csrf(form.get("csrf"))?;
         // A field without a chosen file has an empty name.
         if !name.is_empty()
-            && files
+            && files[usize::from(part.name() == Some("rows"))]
                 .insert(name.clone(), part.bytes().await.map_err(broken)?.into())
                 .is_some()
         {

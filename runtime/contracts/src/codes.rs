@@ -86,6 +86,8 @@ codes! {
     USAGE = "AH0114", 2, "invalid command line", "see `anthill help`";
     /// A bundle cannot be used.
     BUNDLE_INVALID = "AH0115", 2, "invalid bundle", "fix the reported problem; `anthill bundle check DIR` checks every file";
+    /// A table that cannot be read, or does not fit its role.
+    TABLE_INVALID = "AH0116", 2, "the table cannot be used", "fix the file, the role or the options for `rows`";
     /// A file is larger than what is read of it.
     FILE_TOO_LARGE = "AH0120", 2, "file too large", "check that it is the right file; the message gives the limit";
     /// The standard output stream cannot be written.
@@ -202,6 +204,8 @@ codes! {
     PATCH_NOT_APPLIED = "AH0515", 1, "the patch was not applied", "apply the patch file of the result with `git apply`; add `--reject` if it conflicts";
     /// With `--strict`, a job has succeeded although an item or a tool call has failed.
     JOB_HAS_FAILURES = "AH0516", 1, "the job has failed items or tool calls", "fix what the summary names, then redo a task with `anthill job invalidate JOB TASK --because TEXT`";
+    /// Rows of a table have failed.
+    ROWS_FAILED = "AH0517", 3, "rows have failed; the result is partial", "retry them with `anthill job resume JOB`, optionally with `--model`; after an edit, run the job again";
     /// The knowledge does not answer.
     KNOWLEDGE_AWAY = "AH0601", 70, "the knowledge service is unavailable", "try again; the log has the cause";
     /// The knowledge cannot be kept.

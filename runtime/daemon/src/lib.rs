@@ -29,6 +29,7 @@ pub mod services;
 mod shares;
 pub mod signals;
 pub mod static_model;
+pub mod table_file;
 pub mod telemetry;
 pub mod version;
 pub mod words;

@@ -12,6 +12,7 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::bundle::Bundle;
 use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::table::TableFormat;
 use serde::de::IgnoredAny;
 
 /// The name of the file.
@@ -37,6 +38,13 @@ const BRIEF: &str = "brief";
 
 /// The names that the files of a job's result may have, by the bundle that works on it.
 pub fn names(spec: &JobSpec, bundle: &Bundle) -> Vec<String> {
+    if spec.rows.is_some() {
+        return TableFormat::ALL
+            .map(|format| table_name(spec, format))
+            .into_iter()
+            .chain([REPORT.to_owned()])
+            .collect();
+    }
     let job_name = &spec.name;
     let is_briefs = |name: Option<&str>| name.is_some_and(|name| name.split('/').next() == Some(BRIEF));
     let mut roles = bundle.roles.values();
@@ -50,6 +58,16 @@ pub fn names(spec: &JobSpec, bundle: &Bundle) -> Vec<String> {
         .chain(patch)
         .chain([items_name(job_name)])
         .collect()
+}
+
+/// Returns the name of the file with a job's rows. A sample does not replace the whole table.
+pub fn table_name(spec: &JobSpec, format: TableFormat) -> String {
+    let sample = spec
+        .rows
+        .as_ref()
+        .and_then(|rows| rows.sample)
+        .map_or("", |_| ".sample");
+    format!("{}{sample}.{}", spec.name, format.as_str())
 }
 
 /// Returns the name of the file that lists the items of a job's maps with their outputs.

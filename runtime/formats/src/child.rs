@@ -23,7 +23,8 @@ use crate::kind::{self, Kind};
 use crate::limits::{self, MEMORY_BYTES_MAX, MIB, Result, WALL_PER_CPU, damaged};
 
 /// The first argument of a child. The second is its CPU limit in seconds.
-const FLAG: &str = "--extract-document-text";
+const TEXT: (&str, Parser) = ("--extract-document-text", document::extract);
+const CELLS: (&str, Parser) = ("--extract-workbook-cells", crate::office::read_cells);
 
 /// The longest wait for a child to start and to accept the file.
 const START_TIMEOUT: Duration = Duration::from_mins(2);
@@ -55,19 +56,27 @@ impl Extractor for ChildExtractor {
     }
 
     fn extract(&self, path: &str, bytes: &[u8]) -> Result<Extracted> {
-        let Some(executable) = EXECUTABLE.get() else {
-            return catching_panics(document::extract, path, bytes);
-        };
-        let cpu_seconds = limits::cpu_seconds_max(bytes.len());
-        let mut command = Command::new(executable);
-        command.arg0("anthill").args([FLAG, &cpu_seconds.to_string()]);
-        supervise(
-            command,
-            Duration::from_secs(cpu_seconds * WALL_PER_CPU),
-            path,
-            bytes,
-        )
+        in_child(TEXT, path, bytes)
     }
+
+    fn cells(&self, bytes: &[u8]) -> Result<Extracted> {
+        in_child(CELLS, "", bytes)
+    }
+}
+
+fn in_child((flag, parser): (&str, Parser), path: &str, bytes: &[u8]) -> Result<Extracted> {
+    let Some(executable) = EXECUTABLE.get() else {
+        return catching_panics(parser, path, bytes);
+    };
+    let cpu_seconds = limits::cpu_seconds_max(bytes.len());
+    let mut command = Command::new(executable);
+    command.arg0("anthill").args([flag, &cpu_seconds.to_string()]);
+    supervise(
+        command,
+        Duration::from_secs(cpu_seconds * WALL_PER_CPU),
+        path,
+        bytes,
+    )
 }
 
 /// Lets [`ChildExtractor`] start this executable as its child. Call it first in `main`, with the process's arguments.
@@ -75,23 +84,24 @@ impl Extractor for ChildExtractor {
 /// Returns `None` in an ordinary process, and the exit code in a child.
 pub fn extract_if_requested(arguments: impl IntoIterator<Item = OsString>) -> Option<ExitCode> {
     let mut arguments = arguments.into_iter().skip(1);
-    if arguments.next().is_none_or(|first| first != FLAG) {
+    let Some((_, parser)) = arguments
+        .next()
+        .and_then(|first| [TEXT, CELLS].into_iter().find(|(flag, _)| first == *flag))
+    else {
         // The link still works after an upgrade has replaced the file.
         let link = PathBuf::from("/proc/self/exe");
         if let Ok(executable) = link.metadata().map(|_| link).or_else(|_| std::env::current_exe()) {
             EXECUTABLE.get_or_init(|| executable);
         }
         return None;
-    }
+    };
     let cpu_seconds = arguments
         .next()
         .and_then(|seconds| seconds.to_str()?.parse().ok());
-    Some(
-        match cpu_seconds.map(|seconds| serve(seconds, document::extract)) {
-            Some(Ok(())) => ExitCode::SUCCESS,
-            _ => ExitCode::FAILURE,
-        },
-    )
+    Some(match cpu_seconds.map(|seconds| serve(seconds, parser)) {
+        Some(Ok(())) => ExitCode::SUCCESS,
+        _ => ExitCode::FAILURE,
+    })
 }
 
 fn catching_panics(parser: Parser, path: &str, bytes: &[u8]) -> Result<Extracted> {

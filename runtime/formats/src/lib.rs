@@ -1,4 +1,4 @@
-//! Text extraction from PDF, Office and mail files, in a child process with memory and time limits. Storage formats are in `store`.
+//! Text extraction from PDF, Office and mail files, in a child process with memory and time limits, and the writing of tables. Storage formats are in `store`.
 //!
 //! It may depend on `contracts`, `text`, `otp` and `endpoint`.
 
@@ -10,6 +10,8 @@ mod mail;
 mod office;
 mod pdf;
 mod table;
+mod table_writer;
 mod text;
 
 pub use child::{ChildExtractor, extract_if_requested};
+pub use table_writer::{TableWriter, unescaped};

@@ -9,6 +9,7 @@ use self::package::Package;
 use crate::kind;
 use crate::limits::{Budget, Result, damaged};
 
+mod cells;
 mod docx;
 mod number;
 mod numbering;
@@ -18,6 +19,8 @@ mod sheet;
 mod styles;
 mod workbook;
 mod xml;
+
+pub(crate) use cells::read_cells;
 
 #[cfg(test)]
 pub(crate) mod tests;

@@ -17,6 +17,7 @@ use anthill_contracts::job::event::{Frame, JobEvent};
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::state::{APPLYING, JobState, PLANNING, TaskState, UNDOING};
 use anthill_contracts::job::step::StepRecord;
+use anthill_contracts::job::table::chunk_warning;
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::{
@@ -52,6 +53,8 @@ pub struct JobFold {
     calls: Vec<CallFacts>,
     unjudged: Unjudged,
     failures: Failures,
+    /// The warning about the first table that a map reads in chunks.
+    chunked_table: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -130,6 +133,7 @@ impl JobFold {
             calls: Vec::new(),
             unjudged: Unjudged::default(),
             failures: Failures::default(),
+            chunked_table: None,
         }
     }
 
@@ -193,7 +197,12 @@ impl JobFold {
             obstacle: state.obstacle.clone(),
             provider: state.provider.clone(),
             billing: state.billing,
-            warnings: state.warnings.iter().map(ToString::to_string).collect(),
+            warnings: state
+                .warnings
+                .iter()
+                .map(ToString::to_string)
+                .chain(self.chunked_table.clone())
+                .collect(),
             draft: spec.draft,
             effects: state.calls.counts(),
             provenance: state.provenance.clone(),
@@ -327,6 +336,19 @@ impl JobFold {
             JobEvent::BudgetReserved { step_id, amount, .. } => {
                 self.give_back(step_id, delta);
                 self.held.insert(step_id, (amount.of_models(), None));
+            }
+            JobEvent::NodeExpanded { items, .. } if self.chunked_table.is_none() => {
+                let is_brief = self
+                    .state
+                    .spec
+                    .as_ref()
+                    .and_then(|spec| spec.bundle.as_ref()?.name())
+                    .is_none_or(|name| name == "brief");
+                self.chunked_table = items
+                    .iter()
+                    .filter_map(|item| item.document.as_ref())
+                    .filter(|chunk| !is_brief || chunk.start > 0)
+                    .find_map(|chunk| chunk_warning(&chunk.path));
             }
             JobEvent::StepAsked { step_id, .. } => self.ask(step_id, at, delta),
             JobEvent::BudgetReleased { step_id, .. } => self.give_back(step_id, delta),

@@ -12,9 +12,11 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anthill_contracts::digest::{Blob, Digest};
+use anthill_contracts::fault::UserError;
 use anthill_contracts::job::document::{DocumentSlice, Passage, Place, SkipReason, Skipped};
 use anthill_contracts::job::extracted::{Provenance, TextRef};
 use anthill_contracts::job::spec::{InputSpec, WorkSpec};
+use anthill_contracts::job::table::{Batches, TableHeader, TableRequest};
 use anthill_contracts::job::workspace::WorkspaceSpec;
 use anthill_contracts::ports::extractor::Extractor;
 use anthill_contracts::ports::sources::{Listing, LocatedQuote, SourceError, Sources};
@@ -46,6 +48,7 @@ mod roots;
 mod scan;
 pub(crate) mod sniff;
 mod spread;
+mod table;
 mod window;
 
 /// Bounds on what is read at once.
@@ -379,6 +382,14 @@ impl FolderSources {
 }
 
 impl Sources for FolderSources {
+    fn table(&self, request: &TableRequest) -> Result<(TableHeader, Batches), UserError> {
+        table::read(
+            &self.roots,
+            self.extraction.as_ref().map(|extraction| &*extraction.extractor),
+            request,
+        )
+    }
+
     fn directory(&self) -> Option<&Path> {
         self.roots.directory()
     }

@@ -50,6 +50,7 @@ mod approvals;
 mod artifacts;
 mod asking;
 mod assignment;
+mod batches;
 mod budgeting;
 mod bugs;
 mod call_answer;
@@ -91,6 +92,7 @@ mod repeats;
 mod reports;
 mod rework;
 mod rounds;
+mod rows;
 mod sending;
 mod shares;
 mod stalls;
@@ -281,6 +283,11 @@ impl<B: Bugs> Lead<B> {
     pub fn with_inheritance(mut self, inheritance: Arc<Inheritance>) -> Self {
         self.record.inheritance = inheritance;
         self
+    }
+
+    /// Replaces the inheritance of a lead that has not started any task.
+    pub(crate) fn inherit(&mut self, inheritance: Arc<Inheritance>) {
+        self.record.inheritance = inheritance;
     }
 
     /// Whether a task may reuse the work of earlier jobs, and offer its own to later ones. A shadow is to be measured and stay
@@ -497,6 +504,11 @@ impl<B: Bugs> Lead<B> {
         match (request, ended) {
             // Before work is begun anew that the question is about. One that an earlier lead has taken in changes nothing.
             (Some(JobRequest::Answer(answer)), _) => drop(questions::on_answer(&mut self.record, answer)),
+            (Some(JobRequest::RetryRows { model, retries }), _)
+                if retries == self.record.job.rows.retries =>
+            {
+                self.retry_rows(Some(model));
+            }
             (Some(JobRequest::Compensate { by }), Some(then)) => {
                 let (by, then) = (Some(by), Box::new(then));
                 self.record.emit(JobEvent::CompensationStarted { by, then });
@@ -531,7 +543,7 @@ impl<B: Bugs> Lead<B> {
                 self.record.raise_limits(cx, limits);
                 Ok(false)
             }
-            JobRequest::Compensate { .. } => Err(UserError::new(
+            JobRequest::Compensate { .. } | JobRequest::RetryRows { .. } => Err(UserError::new(
                 &codes::REQUEST_INVALID,
                 "the job is still running",
             )),

@@ -56,7 +56,9 @@ use super::child_link::ChildHost;
 use super::fork::Parent;
 use super::journal::fold;
 use super::machine::Inheritance;
-use super::machine::{AgentPlan, AgentTask, Cx, Invalidation, JobRequest, Lead, LeadInput, LeadStep, Prices};
+use super::machine::{
+    AgentPlan, AgentTask, Cx, Invalidation, JobRequest, Lead, LeadInput, LeadStep, Listed, Prices,
+};
 use crate::lead::machine::{Lookup, PartialResult, PlanProposal, PlanRequest, Reading};
 use crate::metrics;
 use crate::node::bundles::Bundles;
@@ -71,6 +73,7 @@ mod children;
 pub(crate) mod counts;
 mod inputs;
 mod registry;
+mod rows;
 mod slot;
 
 /// Most reports that may wait: each agent has one under way, and each attempt a last word.
@@ -169,6 +172,11 @@ pub(crate) enum LeadMessage {
     AgentEnded { actor: ActorId, detail: String },
     /// Own mail: the lead itself cannot go on.
     Broken { problem: Box<UserError> },
+    /// The rows of its table are loaded, with the writes of other jobs for them if they have keys.
+    RowsLoaded {
+        listed: Box<Listed>,
+        writes: Option<Arc<Inheritance>>,
+    },
 }
 
 /// The lead's actor.
@@ -242,6 +250,12 @@ impl Actor for LeadActor {
                 LeadMessage::Happened { input } => shell.step(*input).await?,
                 LeadMessage::Appended { seq, outcome } => shell.on_appended(seq, outcome).await?,
                 LeadMessage::AgentEnded { actor, detail } => shell.on_agent_ended(actor, detail).await?,
+                LeadMessage::RowsLoaded { listed, writes } => {
+                    if let Some(writes) = writes {
+                        shell.machine.inherit(writes);
+                    }
+                    shell.step(LeadInput::Listed { listed: Ok(*listed) }).await?;
+                }
                 LeadMessage::Broken { problem } => shell.give_up(*problem),
             }
         }
@@ -429,6 +443,7 @@ impl LeadShell {
     async fn perform(&mut self, step: LeadStep) -> Result<(), ActorProcessingErr> {
         match step {
             LeadStep::Append { seq, events, blobs } => self.append(seq, events, blobs),
+            LeadStep::ListInputs if self.machine.job().table().is_some() => self.load_rows(),
             LeadStep::ListInputs => self.list_inputs(),
             LeadStep::LoadTexts(texts) => self.load_texts(texts),
             LeadStep::Read(reading) => self.read(*reading),
@@ -627,7 +642,9 @@ impl LeadShell {
         // A snapshot writes every task, so a larger job takes fewer.
         let frames = FRAMES_PER_SNAPSHOT.max(self.machine.job().tasks.len() as u64 / 4);
         let seq = self.machine.seq();
-        if seq < self.snapshot_seq + frames || !self.machine.is_settled() {
+        // A batch of rows is replayed quickly.
+        let is_batch = self.arguments.job_id.is_child() && self.machine.job().table().is_some();
+        if seq < self.snapshot_seq + frames || is_batch || !self.machine.is_settled() {
             return;
         }
         self.snapshot_seq = seq;

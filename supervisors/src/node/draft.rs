@@ -36,7 +36,7 @@ pub(super) fn apply(
     Ok(spec)
 }
 
-fn rules(bundle: &Bundle, policy: &dyn Policy) -> Result<Arc<dyn Rules>, UserError> {
+pub(super) fn rules(bundle: &Bundle, policy: &dyn Policy) -> Result<Arc<dyn Rules>, UserError> {
     policy
         .rules(bundle)
         .map_err(|problem| UserError::new(&codes::POLICY_INVALID, problem))

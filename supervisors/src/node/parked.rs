@@ -117,7 +117,10 @@ pub(super) async fn note(
             events.push(event);
             blobs.extend(blob);
         }
-        JobRequest::Compensate { .. } | JobRequest::Relayed(_) | JobRequest::PauseWithParent => {
+        JobRequest::Compensate { .. }
+        | JobRequest::Relayed(_)
+        | JobRequest::PauseWithParent
+        | JobRequest::RetryRows { .. } => {
             return Err(UserError::new(&codes::DEFECT, "this request needs a lead"));
         }
     }

@@ -162,7 +162,7 @@ impl Node {
     }
 
     /// Begins a run of a job that stands like this.
-    async fn go_on(
+    pub(super) async fn go_on(
         &self,
         (row, job): (JobRow, BudgetedJob),
         complete: impl FnOnce(LeadArguments) -> LeadArguments + Send,
@@ -229,6 +229,12 @@ fn invalidation(job: &JobState, task_id: TaskId, because: String) -> Result<Inva
         );
         return Err(UserError::new(&codes::TASK_NOT_FOUND, message));
     };
+    if job.has_batches() {
+        return Err(UserError::new(
+            &codes::REQUEST_INVALID,
+            "cannot redo a batch of rows: `anthill job resume` retries the failed ones, and `anthill run --fresh` runs all again",
+        ));
+    }
     if let Some(parent) = job.node_of(task_id).and_then(|(_, node)| node.parent()) {
         let message = format!(
             "cannot redo {task_id}: it is a subtask; invalidate the task that delegated it, {parent}"

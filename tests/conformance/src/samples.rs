@@ -84,6 +84,7 @@ pub fn spec(tenant: &str) -> JobSpec {
         trace: None,
         draft: false,
         workspace: None,
+        rows: None,
     }
 }
 
@@ -310,7 +311,7 @@ pub fn events() -> Vec<JobEvent> {
 }
 
 /// A change to a shared artifact, a child job, and a call of that child.
-fn team_events(task_id: TaskId) -> [JobEvent; 3] {
+fn team_events(task_id: TaskId) -> [JobEvent; 4] {
     let version = Arc::new(WorkspaceState::default().next_version(task_id, "log", &body("entry")));
     let splice = Box::new(Splice::between("", "entry"));
     let child = Arc::new(Child {
@@ -337,6 +338,7 @@ fn team_events(task_id: TaskId) -> [JobEvent; 3] {
         JobEvent::SharedArtifactChanged { version, splice },
         JobEvent::ChildChanged { task_id, child },
         JobEvent::CallRelayed { task_id, call },
+        JobEvent::RowsRetried { model: None },
     ]
 }
 

@@ -15,7 +15,7 @@ use super::data::assert_includes;
 use super::fixture::{job_id, listed, unpack};
 
 /// The fixtures for which `make.sh` ran `open_work`.
-const WITH_OPEN_WORK: [&str; 7] = [
+const WITH_OPEN_WORK: [&str; 8] = [
     "643af24e",
     "journal-12",
     "journal-13",
@@ -23,6 +23,7 @@ const WITH_OPEN_WORK: [&str; 7] = [
     "journal-15",
     "journal-16",
     "journal-17",
+    "journal-18",
 ];
 
 /// No lesson is withheld at random.
@@ -237,6 +238,22 @@ fn complete_rollout(served: &Served) {
     );
 }
 
+/// Fixtures from journal 18 on have a table.
+fn read_table(served: &Served) {
+    if served.admin(("GET", "/v1/jobs?bundle=table"), None).json()["rows"]
+        .get(0)
+        .is_some()
+    {
+        assert!(
+            served
+                .place
+                .run(["job", "rows", "table"])
+                .ok()
+                .contains("01,fine,calm,succeeded,\n02,odd,,failed,")
+        );
+    }
+}
+
 /// Fixtures from journal 17 on have a team with child jobs and a shared artifact.
 fn read_shared_artifact(served: &Served) {
     if served.admin(("GET", "/v1/jobs?bundle=team"), None).json()["rows"]
@@ -297,6 +314,7 @@ fn continue_open_work(served: &Served) {
     read_last_call(served);
     read_quoted_result(served);
     read_shared_artifact(served);
+    read_table(served);
     run(served, "audit verify");
 }
 

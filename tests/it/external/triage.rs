@@ -14,11 +14,24 @@ use crate::served::fleet::{FLEET, join};
 
 const README: &str = "examples/triage/README.md";
 
-/// Returns the number of correct routes in each review.
+/// A job that routes documents instead of rows.
+const DOCUMENTS: &str = concat!(
+    "'",
+    env!("CARGO_MANIFEST_DIR"),
+    "/tests/lab/lessons/triage_bundle/job.toml'"
+);
+
+/// Returns the number of correct routes in each scored run.
 fn scores(output: &str) -> Vec<u32> {
     output
         .lines()
-        .filter_map(|line| line.split_once(" of 12 tickets")?.0.parse().ok())
+        .filter_map(|line| {
+            line.strip_prefix("  correct  ")?
+                .split_once(" of 12 rows")?
+                .0
+                .parse()
+                .ok()
+        })
         .collect()
 }
 
@@ -33,23 +46,18 @@ fn the_example_improves_and_a_model_gets_the_same_lessons() {
         &place,
         &format!("export ANTHILL_CONFIG=all.toml\n{}", commands(README)),
     );
-    assert!(matches!(scores(&output)[..], [0, 10..=12]), "{output}");
+    assert!(matches!(scores(&output)[..], [10..=12]), "{output}");
 
-    let model = ModelServer::start(|call| call.says("Workshop."));
+    let model = ModelServer::start(|call| call.says(r#"{"queue": "workshop"}"#));
     model.configure(&place, Protocol::Anthropic, SHOW_ALL);
-    place.write("new/301.txt", "Another flat tyre!");
-    place.write("new/302.txt", "");
-    let command = "run examples/triage/model.toml --input new --model fake/m --config anthill.toml";
-    let finished = place.run(command.split(' '));
-    assert_eq!(finished.exit(), Some(0));
-    let summary = finished.stdout();
-    assert!(summary.contains("302.txt (no text in it)"), "{summary}");
-    let routes: Value = serde_json::from_str(&place.read("anthill-out/triage/triage.json")).expect("JSON");
-    assert_eq!(routes, json!([{ "ticket": "301.txt", "queue": "workshop" }]));
+    place.write("new.csv", "text\nAnother flat tyre!");
+    place
+        .run("run examples/triage/classify.md --rows new.csv --model fake/m --config anthill.toml".split(' '))
+        .ok();
     let prompt = model.calls()[0].body().to_string();
     let (_, first) = prompt.split_once("for a similar task: ").expect("a lesson");
     assert!(
-        first.starts_with("workshop") && prompt.contains("Another flat"),
+        first.starts_with(r#"queue = \"workshop"#) && prompt.contains("Another flat"),
         "{prompt}"
     );
     assert!(
@@ -77,12 +85,14 @@ fn a_job_tells_tickets_apart_after_a_long_preamble() {
     }
     follow(
         &place,
-        "export ANTHILL_CONFIG=all.toml
-        anthill run examples/triage/job.toml --input old
+        &format!(
+            "export ANTHILL_CONFIG=all.toml
+        anthill run {DOCUMENTS} --input old
         anthill job verdict triage 1.txt bad --answer workshop
         anthill job verdict triage 2.txt bad --answer payments
         anthill job verdict triage 6.txt bad --answer legal
-        anthill run examples/triage/job.toml --input new",
+        anthill run {DOCUMENTS} --input new"
+        ),
     );
     let routes: Value = serde_json::from_str(&place.read("anthill-out/triage-2/triage.json")).expect("JSON");
     assert_eq!(
@@ -114,12 +124,14 @@ fn a_second_daemon_routes_an_email_by_its_content_and_not_by_its_sender() {
         .write("new/3.eml", mail("Puncture", "My front tyre went flat."));
     follow(
         &one.place,
-        "anthill run examples/triage/job.toml --input old
+        &format!(
+            "anthill run {DOCUMENTS} --input old
         anthill job verdict triage 1.eml bad --answer payments
-        anthill job verdict triage 2.txt bad --answer workshop",
+        anthill job verdict triage 2.txt bad --answer workshop"
+        ),
     );
     wait_for("the verdicts", || (json!(runs(&two)) == 2.0).then_some(()));
-    follow(&two.place, "anthill run examples/triage/job.toml --input new");
+    follow(&two.place, &format!("anthill run {DOCUMENTS} --input new"));
     let routes = two.place.read("anthill-out/triage/triage.json");
     assert!(routes.contains("workshop"), "{routes}");
 }
@@ -133,7 +145,7 @@ fn a_second_daemon_routes_by_the_corrections_of_the_first() {
     join(&one, &two);
     let script = commands(README);
     let (monday, tuesday) = script.split_at(script.rfind("anthill run").expect("a second job"));
-    assert_eq!(scores(&follow(&one.place, monday)), [0]);
+    assert!(follow(&one.place, monday).contains("12 rows corrected"));
     wait_for("the verdicts", || (json!(runs(&two)) == 12.0).then_some(()));
     let output = follow(&two.place, tuesday);
     assert!(matches!(scores(&output)[..], [10..=12]), "{output}");

@@ -88,6 +88,7 @@ fn an_agent_keeps_its_output_limit_unless_its_job_has_chosen_one() {
     let worker = Worker::of(&served, "web");
     for (job, expected) in [
         (json!({}), 50_000),
+        (json!({ "work": { "answer_tokens_max": 16_000 } }), 16_000),
         (json!({ "work": { "answer_tokens_max": 3000 } }), 3000),
     ] {
         worker.submit(NONE, &job);

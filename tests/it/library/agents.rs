@@ -1,5 +1,6 @@
 //! Inputs, outputs, model calls and restarts of Rust agents.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anthill::contracts::job::run::JobUpdate;

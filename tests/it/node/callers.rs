@@ -212,6 +212,7 @@ async fn asked_for(
         because: "it is wrong".to_owned(),
     };
     let anew = Resumption {
+        model: None,
         invalid: Some(invalid),
         ..Resumption::default()
     };

@@ -218,7 +218,7 @@ pub(super) fn sending(send: &str, solver: impl Fn(&Call) -> Response + Send + Sy
 }
 
 /// Gives a team that tool, and the roles that use it.
-pub(super) fn with_send(team: &Team, send: &str) {
+pub(crate) fn with_send(team: &Team, send: &str) {
     team.place.write("programs/send", send);
     team.place.write(
         "contracts/send.json",

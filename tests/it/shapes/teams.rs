@@ -47,7 +47,7 @@ pub(super) fn team_of(
     team
 }
 
-pub(super) fn approve_first(team: &Team, flags: &[&str]) -> Finished {
+pub(crate) fn approve_first(team: &Team, flags: &[&str]) -> Finished {
     let listed = team.place.run(["approval", "list", "--json"]).stdout();
     let (_, rest) = listed.split_once("\"approval_id\"").expect("a call waits");
     let id = rest.split('"').nth(1).expect("an id");

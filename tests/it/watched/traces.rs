@@ -466,7 +466,17 @@ fn a_team_with_child_jobs_is_one_trace() {
     let collector = Collector::start();
     let place = crate::bundles::programs::workplace()
         .with_variable("OTEL_EXPORTER_OTLP_ENDPOINT", &collector.0.url());
-    crate::manual::follow(&place, &crate::manual::commands("docs/guides/teams.md"));
+    let team = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/team");
+    place
+        .run([
+            "run",
+            team,
+            "--goal",
+            "Go.",
+            "--model",
+            &format!("scripted/{team}/script.toml"),
+        ])
+        .ok();
     place.run(["gc"]).ok();
     let spans = collector.spans();
     let traces: BTreeSet<_> = spans.values().map(|span| &span.trace_id).collect();

@@ -1,4 +1,4 @@
-"""Runs examples/triage on Banking77 through two daemons; see docs/benchmarks.md."""
+"""Runs a triage bundle on Banking77 through two daemons; see docs/benchmarks.md."""
 
 import argparse
 import json
@@ -12,7 +12,7 @@ from pathlib import Path
 from datasets import Case, banking77
 from services import Node, fleet, wait
 
-EXAMPLE = Path(__file__).resolve().parents[3] / "examples/triage"
+EXAMPLE = Path(__file__).resolve().parent / "triage_bundle"
 JOB = """
 name = "triage"
 goal = "Route it."

@@ -14,6 +14,7 @@ use anthill_contracts::job::event::{Frame, JobEvent};
 use anthill_contracts::job::forecast::Forecast;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::provenance::ForkRequest;
+use anthill_contracts::job::rows::BatchResults;
 use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::why::Why;
@@ -162,6 +163,14 @@ impl JobReads for Jobs {
                 .get(&format!("/v1/jobs/{to}/diff"), &ComparisonQuery { from })?;
             self.0.answer::<Comparison>(request).await
         })
+    }
+
+    fn batch(&self, job_id: JobId, batch: usize) -> Answer<'_, BatchResults> {
+        let request = self.0.get(
+            &format!("/v1/jobs/{job_id}/rows"),
+            &serde_json::json!({ "batch": batch }),
+        );
+        Box::pin(async { self.0.answer(request?).await })
     }
 
     fn plan(&self, job_id: JobId) -> Answer<'_, Plan> {

@@ -131,7 +131,7 @@ impl Reader<'_> {
         if let Some((message, remedy)) = own.flaw_of_models() {
             self.flaw(at("models"), message, remedy);
         }
-        let role = RoleSpec {
+        let mut role = RoleSpec {
             description: description.unwrap_or_default(),
             run: own.run.map(|run| run.0).unwrap_or_default(),
             models: own.models,
@@ -163,7 +163,9 @@ impl Reader<'_> {
             spread: own.spread,
             restarts: own.restarts,
             required: own.required,
+            columns: Vec::new(),
         };
+        self.fields(&name, &mut role, &own.fields, file.head);
         self.tool_choice(&role, at("tool_choice"));
         self.context(&role, &at);
         self.contracts_of(&role, &at);

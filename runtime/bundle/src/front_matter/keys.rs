@@ -84,7 +84,7 @@ pub(super) fn ignored(key: &str, value: &Value) -> Option<(String, &'static str)
         "mcpServers" | "mcp-servers" => "define the tools that the role needs in a bundle's `tools/`",
         "handoffs" | "agents" => "use a plan to connect roles",
         "allowed-tools" | "allowedTools" => "rename it to `tools`",
-        _ if lists(OWN, key) => "move it under `anthill:`",
+        _ if lists(OWN, key) || key == "fields" => "move it under `anthill:`",
         _ => "make sure that the role does not depend on it",
     };
     Some((format!("`{key}` is ignored"), remedy))

@@ -156,6 +156,7 @@ fn meaning(reason: ReasonCode) -> String {
         ReasonCode::InputChanged => {
             "An input file was removed or changed after the job listed it, and was skipped; make sure the files no longer change, then resume or rerun the job."
         }
+        ReasonCode::RowsFailed => "Rows of a table have failed; `anthill job resume JOB` retries them.",
         ReasonCode::DocumentsUnread => {
             "Some documents could not be read, so the result is based on the rest; `anthill job resume JOB` retries only those documents."
         }

@@ -10,6 +10,7 @@ use anthill_contracts::job::level::Level;
 use anthill_contracts::job::step::StepKind;
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::job::why::Kind;
+use anthill_contracts::knowledge::report::Rating;
 use anthill_contracts::ports::colony::{JobReads, JobView};
 use anthill_contracts::ports::store::{JobFilter, JobStatus, TaskRow};
 use serde_json::{Value, json};
@@ -33,7 +34,13 @@ const FIELDS_CHARS_MAX: usize = 160;
 /// Carries out one of the commands.
 pub(super) fn perform(common: &Common, command: JobCommand, console: &mut Console) -> Result<u8, Failure> {
     match command {
-        JobCommand::Resume { job, ending } => return run::resume(common, &job, None, (ending, console)),
+        JobCommand::Rows { job, format } => return super::rows::print(common, &job, format, console),
+        JobCommand::Correct { job, file, reviewed } => {
+            return super::rows::correct(common, (&job, &file), reviewed.then_some(Rating::Good), console);
+        }
+        JobCommand::Resume { job, ending, model } => {
+            return run::resume(common, &job, None, model, (ending, console));
+        }
         JobCommand::Fork(arguments) => return run::fork(common, arguments, console),
         JobCommand::Cancel { job } => return run::cancel(common, &job, console),
         JobCommand::Compensate { job } => return run::compensate(common, &job, console),
@@ -49,7 +56,7 @@ pub(super) fn perform(common: &Common, command: JobCommand, console: &mut Consol
             work,
             because,
             ending,
-        } => return run::resume(common, &job, Some((&work, because)), (ending, console)),
+        } => return run::resume(common, &job, Some((&work, because)), None, (ending, console)),
         JobCommand::List { .. }
         | JobCommand::Show { .. }
         | JobCommand::Why { .. }
@@ -98,16 +105,7 @@ pub(super) fn perform(common: &Common, command: JobCommand, console: &mut Consol
             JobCommand::Transcript { job, task, step } => {
                 transcript::print(&*jobs, (&job, &task, step), console).await
             }
-            JobCommand::Resume { .. }
-            | JobCommand::Fork(_)
-            | JobCommand::Cancel { .. }
-            | JobCommand::Compensate { .. }
-            | JobCommand::Keep { .. }
-            | JobCommand::Watch { .. }
-            | JobCommand::Answer { .. }
-            | JobCommand::Budget { .. }
-            | JobCommand::Invalidate { .. }
-            | JobCommand::Verdict(_) => unreachable!("carried out above"),
+            _ => unreachable!("carried out above"),
         }
     })
 }

@@ -9,10 +9,13 @@ use anthill_contracts::job::budget::{Amount, Usd};
 use anthill_contracts::job::choice::Choice;
 use anthill_contracts::job::forecast::Forecast;
 use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::table::chunk_warning;
+use anthill_contracts::ports::policy::NoRules;
 use anthill_contracts::ports::policy::Policy as _;
 use anthill_contracts::ports::sources::Listing;
 use anthill_supervisors::choosing::{Chooser, has_choices};
 use anthill_supervisors::forecast;
+use anthill_supervisors::table::TableLoader;
 
 use crate::commands::{Common, PlanArguments};
 use crate::connect::{self, Workplace};
@@ -31,19 +34,29 @@ pub(super) fn plan(common: &Common, arguments: PlanArguments, console: &mut Cons
         model: arguments.job.model,
         budget: arguments.budget,
         workspace: None,
+        rows: arguments.job.rows,
     };
     connect::borrow_bundle(&setting, arguments.job.job.as_deref())?;
     let spec = job_file::load_or_make(arguments.job.job.as_deref(), flags)?;
+    let has_rows = spec.rows.is_some();
+    let tables = spec.inputs.iter().filter(|_| !has_rows && spec.bundle.is_some());
+    for warning in tables.filter_map(|input| chunk_warning(input.path.file_name()?.to_str()?)) {
+        crate::notices::notice(&format!("warning: {warning}"));
+    }
     let forecast = blocking::block_on(Box::pin(forecast_of(&setting, spec)))?;
     if console.is_json() {
         console.document(&forecast)?;
     } else {
-        print(&forecast, console)?;
+        print(
+            &forecast,
+            forecast.nodes.first().filter(|_| has_rows).map(|node| node.tasks),
+            console,
+        )?;
     }
     Ok(0)
 }
 
-async fn forecast_of(setting: &Setting, spec: JobSpec) -> Result<Forecast, Failure> {
+async fn forecast_of(setting: &Setting, mut spec: JobSpec) -> Result<Forecast, Failure> {
     let roles = bundles::of_job(&spec)?;
     if let Some(place) = Workplace::with_daemon(setting).await? {
         let here = (&**roles.bundle(), &*connect::record_dir(setting));
@@ -52,6 +65,14 @@ async fn forecast_of(setting: &Setting, spec: JobSpec) -> Result<Forecast, Failu
     }
     let listing = listing(setting, &spec)?;
     let models = boot::models(&setting.config, boot::clock())?;
+    let open = |spec: &JobSpec| boot::open_sources(spec, &setting.config.data.dir);
+    TableLoader {
+        roles: &roles,
+        rules: &NoRules,
+        open: &open,
+        is_shadow: false,
+    }
+    .load(&mut spec)?;
     if !has_choices(&spec, roles.bundle()) {
         return Ok(forecast::of(&spec, &roles, &listing, &*models)?);
     }
@@ -127,7 +148,7 @@ fn listing(setting: &Setting, spec: &JobSpec) -> Result<Listing, UserError> {
     Ok(boot::open_sources(spec, &setting.config.data.dir)?.list()?)
 }
 
-fn print(forecast: &Forecast, console: &mut Console) -> Result<(), Failure> {
+fn print(forecast: &Forecast, rows: Option<u64>, console: &mut Console) -> Result<(), Failure> {
     for choice in &forecast.choices {
         print_choice(choice, console)?;
     }
@@ -166,7 +187,13 @@ fn print(forecast: &Forecast, console: &mut Console) -> Result<(), Failure> {
         documents = format!("{documents} in {parts} (`work.chunk_bytes` sets their size)");
     }
     let (usual, most) = (cost(Some(&forecast.usual)), cost(forecast.most.as_ref()));
-    console.line(format!("{documents}, plan by {}", forecast.author))?;
+    console.line(match rows {
+        Some(rows) => format!(
+            "{}, if none is reused; `anthill run --sample 20` measures their cost",
+            words::counted(rows, "row")
+        ),
+        None => format!("{documents}, plan by {}", forecast.author),
+    })?;
     if !forecast.or.is_empty() {
         let others = forecast.or.join("`, `");
         console.line(format!(

@@ -76,6 +76,31 @@ pub(super) fn artifact<'a>(rows: &'a [ArtifactRow], text: &str) -> Result<Vec<&'
     }
 }
 
+/// Returns the job and task that worked on the row with this label, if the job has such a row.
+pub(super) async fn row(
+    jobs: &dyn JobReads,
+    job_id: JobId,
+    label: &str,
+) -> Result<Option<(JobId, TaskId)>, UserError> {
+    let first = jobs.frames(job_id, 1, 1).await?;
+    let table = first
+        .first()
+        .and_then(|frame| frame.spec()?.table())
+        .filter(|_| !job_id.is_child());
+    for batch in 0..table.map_or(0, |table| table.batches.len()) {
+        if let Some(row) = jobs
+            .batch(job_id, batch)
+            .await?
+            .rows
+            .iter()
+            .find(|row| row.label == label)
+        {
+            return Ok(row.task);
+        }
+    }
+    Ok(None)
+}
+
 /// The task that has done the work that is named: by its artifact, or by the task itself.
 pub(super) async fn work(jobs: &dyn JobReads, job_id: JobId, text: &str) -> Result<TaskId, Failure> {
     let rows = jobs.artifacts(job_id).await?;

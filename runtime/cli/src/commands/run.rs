@@ -1,11 +1,13 @@
 //! `anthill run` and what changes a job: resume, invalidate, answer, top up, cancel, compensate, fork; and watching one.
 
 use anthill_actors::planner;
+use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::JobId;
+use anthill_contracts::id::{JobId, ModelName};
 use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::provenance::ForkRequest;
 use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::table::TableFormat;
 use anthill_contracts::job::workspace::WorkspaceSpec;
 use anthill_contracts::ports::colony::{InvalidWork, Resumption};
 use anthill_contracts::ports::model::Models as _;
@@ -30,6 +32,7 @@ pub(super) fn run(common: &Common, arguments: RunArguments, console: &mut Consol
                 inputs,
                 goal,
                 model,
+                rows,
             },
         draft,
         workspace,
@@ -44,6 +47,7 @@ pub(super) fn run(common: &Common, arguments: RunArguments, console: &mut Consol
         goal,
         model,
         budget: ending.budget,
+        rows,
         workspace: (workspace || apply).then(|| WorkspaceSpec {
             apply,
             ..WorkspaceSpec::default()
@@ -53,6 +57,13 @@ pub(super) fn run(common: &Common, arguments: RunArguments, console: &mut Consol
     let mut spec = job_file::load_or_make(job.as_deref(), flags)?;
     spec.trace = config::traceparent();
     spec.draft |= draft;
+    if spec.rows.is_some() && ending.out.as_ref().and_then(TableFormat::of).is_some() {
+        return Err(UserError::new(
+            &codes::USAGE,
+            "`--out` names a directory: choose the kind of file with `--format`",
+        )
+        .into());
+    }
     if !common.quiet {
         warn_about_agents(&spec);
     }
@@ -130,6 +141,7 @@ pub(super) fn resume(
     common: &Common,
     job: &str,
     wrong: Option<(&str, String)>,
+    model: Option<ModelName>,
     (ending, console): (RunOptions, &mut Console),
 ) -> Result<u8, Failure> {
     let asks_for_metrics = ending.metrics_addr.is_some();
@@ -153,7 +165,11 @@ pub(super) fn resume(
         if asks_for_metrics {
             session.account_for_metrics();
         }
-        let how = Continuation::Resume(Resumption { budget, invalid });
+        let how = Continuation::Resume(Resumption {
+            budget,
+            invalid,
+            model,
+        });
         Box::pin(session.resume(job_id, how, ending.out)).await
     })
 }
@@ -248,8 +264,10 @@ pub(super) fn top_up(
     blocking::block_on_all_cores(async {
         let job_id = prefix::job(&*connect::jobs(&setting).await?, job).await?;
         let Some(place) = Workplace::with_daemon(&setting).await? else {
-            let invalid = None;
-            let how = Continuation::Resume(Resumption { budget, invalid });
+            let how = Continuation::Resume(Resumption {
+                budget,
+                ..Resumption::default()
+            });
             return go_on(&setting, (job_id, how), (audience, console)).await;
         };
         setting.reject_typed_policy()?;

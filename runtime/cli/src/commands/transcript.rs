@@ -20,6 +20,11 @@ pub(super) async fn print(
     console: &mut Console,
 ) -> Result<u8, Failure> {
     let job_id = prefix::job(jobs, job).await?;
+    let row = prefix::row(jobs, job_id, task).await?;
+    let (job_id, task) = &row.map_or((job_id, task.to_owned()), |(job_id, task_id)| {
+        (job_id, task_id.to_string())
+    });
+    let job_id = *job_id;
     let mut tasks = jobs.tasks(job_id).await?;
     let members = TeamMember::all(jobs, job_id, tasks.clone()).await?;
     tasks.extend(

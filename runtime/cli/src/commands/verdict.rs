@@ -58,9 +58,12 @@ pub(super) fn judge(
     blocking::block_on_all_cores(async {
         let jobs = connect::jobs(&setting).await?;
         let job_id = prefix::job(&*jobs, &arguments.job).await?;
-        let task_id = match &arguments.work {
-            Some(work) => Some(prefix::work(&*jobs, job_id, work).await?),
-            None => None,
+        let (job_id, task_id) = match &arguments.work {
+            Some(work) => match prefix::row(&*jobs, job_id, work).await? {
+                Some((job_id, task_id)) => (job_id, Some(task_id)),
+                None => (job_id, Some(prefix::work(&*jobs, job_id, work).await?)),
+            },
+            None => (job_id, None),
         };
         drop(jobs);
         let verdict = JobVerdict {

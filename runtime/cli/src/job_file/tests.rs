@@ -34,6 +34,7 @@ fn flags_go_above_the_file() {
     let (folder, file) =
         folder("name = \"a\"\ngoal = \"b\"\n[[inputs]]\npath = \"gone\"\n[budget]\nusd = 1.0\nsteps = 9");
     let flags = JobFlags {
+        rows: RowFlags::default(),
         inputs: vec![folder.path().join("docs")],
         goal: Some("c".to_owned()),
         workspace: None,

@@ -107,6 +107,14 @@ pub(super) fn line(note: &Note) -> String {
         }
         Note::Call { task, text, .. } => format!("{task}: {text}"),
         Note::Compensating => "undoing the job's writes, the latest first".to_owned(),
+        Note::Table(text) => format!("table: {text}"),
+        Note::Rows(rows, spent) => format!(
+            "rows: {}/{}, {} failed, {}",
+            rows.ended(),
+            rows.total.unwrap_or(0),
+            rows.failed,
+            words::cost(spent)
+        ),
         Note::TaskEnded(end) => task_ended(end),
         Note::Exhausted(dimension) => format!("budget: {dimension} limit reached"),
     }

@@ -75,6 +75,7 @@ impl Live {
         }
         self.head_line(progress);
         self.update(progress);
+        self.nodes.iter().for_each(ProgressBar::reset_eta);
     }
 
     fn head_line(&self, progress: &Progress) {
@@ -89,10 +90,14 @@ impl Live {
         for bar in self.nodes.drain(..) {
             bar.finish_and_clear();
         }
+        let template = progress.rows().map_or(
+            "  {prefix:20} {bar:24} {pos:>6}/{len:6} {msg}",
+            |_| "  {prefix} {bar:24} {pos}/{len}  {eta} left  {msg}",
+        );
         for node in progress.nodes().iter().take(BARS_MAX) {
             // Hidden until it is among the others: a bar of its own would draw over them.
             let bar = ProgressBar::with_draw_target(node.total, ProgressDrawTarget::hidden())
-                .with_style(style("  {prefix:20} {bar:24} {pos:>6}/{len:6} {msg}").progress_chars("=> "))
+                .with_style(style(template).progress_chars("=> "))
                 .with_prefix(words::shortened(&node.id, NAME_CHARS_MAX));
             self.nodes.push(self.bars.insert_before(&self.foot, bar));
         }
@@ -105,11 +110,10 @@ impl Live {
             bar.set_position(node.ended());
             bar.set_message(beside(node));
         }
-        let mut foot = vec![format!(
-            "{} running, {}",
-            progress.running(),
-            words::cost(&progress.spent())
-        )];
+        let mut foot = vec![words::cost(&progress.spent())];
+        if progress.rows().is_none() {
+            foot[0].insert_str(0, &format!("{} running, ", progress.running()));
+        }
         let calls = progress.calls();
         for (count, state) in [
             (calls.waiting, "waiting for approval"),
@@ -178,6 +182,7 @@ fn is_news(note: &Note) -> bool {
         Note::TaskEnded(end) => end.status != TaskStatus::Succeeded,
         Note::Call { state, .. } => !matches!(state, CallState::Done | CallState::Drafted),
         Note::Compensating
+        | Note::Table(_)
         | Note::PlanRefused { .. }
         | Note::Replanned { .. }
         | Note::Invalidated { .. }
@@ -188,6 +193,7 @@ fn is_news(note: &Note) -> bool {
         | Note::Answered { .. }
         | Note::Exhausted(_) => true,
         Note::Submitted(_)
+        | Note::Rows(..)
         | Note::Resumed { .. }
         | Note::Planned { .. }
         | Note::Expanded { .. }

@@ -11,9 +11,11 @@ use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::call::{CallCounts, CallState, Verdict};
 use anthill_contracts::job::event::{Frame, JobEvent, Wording};
 use anthill_contracts::job::plan::{Plan, PlanNode};
+use anthill_contracts::job::rows::ROWS_NODE;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::{JobState, NodeState};
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
+use anthill_contracts::job::trouble::Trouble;
 
 use crate::view::{self, exact};
 use crate::{bundles, words};
@@ -86,6 +88,10 @@ impl NodeProgress {
             self.details
                 .extend((!child.node.is_empty()).then(|| format!("on {}", words::name(&child.node))));
         }
+    }
+
+    fn twentieths(&self) -> u64 {
+        self.ended() * 20 / self.total.unwrap_or(1).max(1)
     }
 
     /// Tasks that have ended.
@@ -206,6 +212,10 @@ pub enum Note {
     TaskEnded(TaskEnd),
     /// A limit of the budget was reached.
     Exhausted(Dimension),
+    /// A table was read as this text describes.
+    Table(String),
+    /// Another twentieth of its rows has ended, at this cost so far.
+    Rows(NodeProgress, Amount),
 }
 
 /// How a task ended.
@@ -255,6 +265,9 @@ impl Progress {
 
     /// The plan's nodes.
     pub fn nodes(&self) -> Vec<NodeProgress> {
+        if let Some(rows) = self.rows() {
+            return vec![rows];
+        }
         let Some(state) = &self.state else {
             return Vec::new();
         };
@@ -277,6 +290,22 @@ impl Progress {
                 progress
             })
             .collect()
+    }
+
+    /// Returns the progress of all rows, if the job has a table.
+    pub(super) fn rows(&self) -> Option<NodeProgress> {
+        let state = self.state.as_ref()?;
+        let total = Some(state.table()?.rows());
+        let counts = state.row_counts();
+        Some(NodeProgress {
+            id: ROWS_NODE.to_owned(),
+            total,
+            succeeded: counts.succeeded,
+            reused: counts.reused,
+            failed: counts.failed,
+            running: 0,
+            details: Vec::new(),
+        })
     }
 
     /// What was spent.
@@ -313,6 +342,7 @@ impl Progress {
     /// Takes a frame in and answers with what is worth a line.
     pub fn apply(&mut self, frame: &Frame) -> Vec<Note> {
         self.last_seq = frame.seq;
+        let before = self.rows().map_or(0, |rows| rows.twentieths());
         let state = self
             .state
             .get_or_insert_with(|| JobState::without_history(frame.job_id));
@@ -329,7 +359,28 @@ impl Progress {
                 event => note_of(state, event, &frame.events[place + 1..]),
             }
         });
-        notes.collect()
+        let mut notes: Vec<Note> = notes.collect();
+        if let Some(rows) = self.rows() {
+            notes.retain(|note| match note {
+                Note::TaskEnded(end) => {
+                    end.status == TaskStatus::Failed && rows.failed <= Trouble::NAMED_MAX as u64
+                }
+                Note::Call { state, .. } => matches!(state, CallState::Waiting | CallState::InDoubt),
+                Note::Expanded { .. }
+                | Note::Rejected { .. }
+                | Note::Escalated { .. }
+                | Note::Replanned { .. } => false,
+                _ => true,
+            });
+            notes.extend(
+                frame
+                    .spec()
+                    .and_then(|spec| spec.table())
+                    .map(|table| Note::Table(super::rows::description(table))),
+            );
+            notes.extend((rows.twentieths() > before).then(|| Note::Rows(rows, self.spent())));
+        }
+        notes
     }
 }
 

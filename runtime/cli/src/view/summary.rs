@@ -13,6 +13,7 @@ use anthill_contracts::ports::model::Billing;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
 use serde::Serialize;
 
+use super::rows::RowsSummary;
 use crate::call::Call;
 use crate::console::{Console, Failure};
 use crate::view::effects::Effects;
@@ -103,6 +104,9 @@ pub struct ResultSummary {
     /// Whether it is a brief, whose claims can be counted.
     #[serde(skip)]
     is_brief: bool,
+    /// The rows, if it is a table.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rows: Option<RowsSummary>,
 }
 
 impl ResultSummary {
@@ -140,6 +144,7 @@ impl ResultSummary {
             skipped: brief.skipped.clone(),
             hints: Vec::new(),
             is_brief: true,
+            rows: None,
         }
     }
 }
@@ -221,8 +226,13 @@ impl Summary {
                 0 => String::new(),
                 milliseconds => format!(", {}", words::time(milliseconds)),
             };
+            let fresh = self
+                .result
+                .as_ref()
+                .and_then(|result| result.rows.as_ref())
+                .map_or("", |_| "; `--fresh` runs them again");
             console.line(format!(
-                "  reused   {reused}, which saved {}{wall}",
+                "  reused   {reused}, which saved {}{wall}{fresh}",
                 words::amount(&self.saved)
             ))?;
         }
@@ -323,6 +333,9 @@ fn print_result(result: &ResultSummary, console: &mut Console) -> Result<(), Fai
     for file in &result.files {
         console.line(format!("           {}", file.display()))?;
     }
+    for line in result.rows.iter().flat_map(RowsSummary::lines) {
+        console.line(format!("  {line}"))?;
+    }
     files("unused", "read, but not used", &result.unused, console)?;
     let skipped: Vec<String> = result
         .skipped
@@ -334,6 +347,9 @@ fn print_result(result: &ResultSummary, console: &mut Console) -> Result<(), Fai
 
 /// What came out, in words. That no passage was found is all that is known where there is no claim: one may be there.
 fn found(result: &ResultSummary) -> String {
+    if let Some(rows) = &result.rows {
+        return rows.outcome();
+    }
     if !result.is_brief {
         return "the job's output".to_owned();
     }

@@ -179,10 +179,14 @@ pub(super) async fn form(visit: &Visit) -> View {
         form.card.column method="post" action="jobs/new" enctype="multipart/form-data" {
             (visit.csrf_field())
             input type="hidden" name="key" value=(sessions::random());
-            label { "Goal" textarea name="goal" rows="3" required placeholder="What do these documents say about refunds?" {} }
+            label { "Goal" textarea name="goal" rows="3" placeholder="What do these documents say about refunds?" {} }
             label {
                 "Documents" input type="file" name="documents" multiple data-bytes-max=(upload::BYTES_MAX);
                 small.muted { "Files, or one zip or tar archive, up to " (upload::BYTES_MAX >> 20) " MiB in all." }
+            }
+            label {
+                "Rows" input type="file" name="rows" data-bytes-max=(upload::BYTES_MAX);
+                small.muted { "Or a CSV, XLSX or JSON file, to run a role on each row." }
             }
             div.filters {
                 label.wide { "Name (a-z, 0-9, - and _)" input name="name" placeholder="job" pattern="[a-z0-9_\\-]{1,63}" title="Lowercase letters, digits, - and _"; }

@@ -47,6 +47,9 @@ fn download(job: &JobRow, digest: &str, name: &str) -> Markup {
 }
 
 pub(super) async fn result(visit: &Visit, job: &JobRow) -> Markup {
+    if let Some(rows) = super::rows::content(visit, job).await {
+        return rows;
+    }
     let Some(digest) = job.output.map(|digest| digest.to_string()) else {
         return empty(if job.status.is_terminal() {
             "The job ended without a result. The overview shows why."

@@ -330,6 +330,14 @@ pub struct RoleSpec {
     /// Whether a failed subtask of this role fails the task that delegated it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub required: bool,
+    /// The columns of a table that its prompt names.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub columns: Vec<String>,
+}
+
+/// Returns the name of the contract that a role's `fields` define.
+pub fn contract_of_fields(role: &str) -> String {
+    format!("{role:.56}-fields")
 }
 
 /// The name of the role in which a `tool` node calls a tool of its bundle. No file can have it.

@@ -11,6 +11,7 @@ use serde_json::{Map, Value};
 
 use crate::id::{JobId, StepId, TaskId, ToolCallId};
 use crate::job::budget::Amount;
+use crate::job::rows::BatchProgress;
 use crate::ports::clock::Timestamp;
 use crate::ports::model::{Billing, ModelWarning};
 use crate::ports::tool::EffectClass;
@@ -74,6 +75,9 @@ pub struct ChildUsage {
     pub subtasks: (u64, u64),
     /// The number of failed calls and the first error, by tool.
     pub failed_tools: BTreeMap<String, (u64, String)>,
+    /// The progress of its rows, if it has a batch of a table.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rows: Option<Box<BatchProgress>>,
 }
 
 /// A tool call that a child job passes to its parent.

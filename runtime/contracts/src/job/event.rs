@@ -35,7 +35,7 @@ use crate::ports::clock::Timestamp;
 /// adds mismatches of replay; format 8 adds shapes of nodes, choices, waiting calls, cached answers and provenance; format 9
 /// adds the task and the credit of lessons to receipts; format 10 adds the identity of writes and the message of a failed call;
 /// format 11 adds the arrival of a model call and the names of its response; format 12 adds the chains of its request.
-pub const EVENT_FORMAT: u8 = 13;
+pub const EVENT_FORMAT: u8 = 14;
 
 /// An event in a job's journal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -503,6 +503,11 @@ pub enum JobEvent {
         /// The call.
         call: Arc<RelayedCall>,
     },
+    /// The failed rows of a table are retried.
+    RowsRetried {
+        /// The model for all rows that are left, if it changes.
+        model: Option<ModelName>,
+    },
 }
 
 /// A question as a person sees it.
@@ -603,6 +608,7 @@ impl JobEvent {
             Self::SharedArtifactChanged { .. } => "shared_artifact_changed",
             Self::ChildChanged { .. } => "child_changed",
             Self::CallRelayed { .. } => "call_relayed",
+            Self::RowsRetried { .. } => "rows_retried",
         }
     }
 
@@ -628,9 +634,9 @@ impl JobEvent {
         }
     }
 
-    /// Whether the copy of a workspace comes with it. Unlike a bundle, that counts toward its job's size.
+    /// Whether the copy of a workspace or a table comes with it. Unlike a bundle, that counts toward its job's size.
     pub fn brings_workspace(&self) -> bool {
-        matches!(self, Self::JobSubmitted { spec } if spec.workspace.is_some())
+        matches!(self, Self::JobSubmitted { spec } if spec.workspace.is_some() || spec.rows.is_some())
     }
 
     /// Returns the last links of the [chains](super::chain) that it names. Their earlier links are stored for it too.
@@ -645,7 +651,18 @@ impl JobEvent {
     pub fn bodies(&self) -> Vec<Digest> {
         match self {
             Self::StepRecorded { step, .. } => [&[step.request, step.answer], self.chains()].concat(),
-            Self::JobSubmitted { spec } => spec.workspace.iter().flat_map(|copy| copy.base.clone()).collect(),
+            Self::JobSubmitted { spec } => {
+                let batches = spec
+                    .table()
+                    .into_iter()
+                    .flat_map(|table| &table.batches)
+                    .map(|(body, _)| *body);
+                spec.workspace
+                    .iter()
+                    .flat_map(|copy| copy.base.clone())
+                    .chain(batches)
+                    .collect()
+            }
             Self::ArtifactPosted { version, .. }
             | Self::TextExtracted { version }
             | Self::WorkspaceChanged { version } => vec![version.body],

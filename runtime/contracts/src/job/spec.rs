@@ -15,6 +15,7 @@ use crate::id::{ModelName, TenantId};
 use crate::job::budget::{Limits, Millis};
 use crate::job::bundle::{BundleRef, RoleSpec};
 use crate::job::plan::Plan;
+use crate::job::rows::{self, RowsSpec, StoredTable};
 use crate::job::workspace::{self, WorkspaceSpec};
 use crate::knowledge::signal::{EvidenceClass, Visibility};
 use crate::ports::model::{Effort, ModelSettings, Temperature, ToolChoice};
@@ -26,7 +27,8 @@ use crate::trace::TraceParent;
 pub struct JobSpec {
     /// Short name for listings and the output directory: `a-z`, `0-9`, `-`, `_`.
     pub name: String,
-    /// The goal, usually a question.
+    /// The goal, usually a question. A job with `rows` needs none.
+    #[serde(default)]
     pub goal: String,
     /// The tenant that owns the job and is charged for it.
     #[serde(default)]
@@ -83,13 +85,17 @@ pub struct JobSpec {
     #[serde(default)]
     pub draft: bool,
     /// A private copy of the only input directory, in which agents may edit files and run commands. The job yields a patch.
-    #[serde(
-        default,
-        deserialize_with = "workspace::deserialize",
-        skip_serializing_if = "Option::is_none"
-    )]
+    #[serde(default, deserialize_with = "workspace::deserialize")]
     #[schemars(with = "Option<workspace::WorkspaceForm>")]
     pub workspace: Option<WorkspaceSpec>,
+    /// A table to run one role on, row by row. The job yields the table with new columns.
+    #[serde(
+        default,
+        deserialize_with = "rows::deserialize",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schemars(with = "Option<rows::RowsForm>")]
+    pub rows: Option<Box<RowsSpec>>,
 }
 
 impl JobSpec {
@@ -98,6 +104,18 @@ impl JobSpec {
 
     /// The same for a job whose roles are all run by workers.
     pub const MESSAGE_BYTES_MAX: usize = 1024 * 1024;
+
+    /// Returns the table of a submitted job with `rows`.
+    pub fn table(&self) -> Option<&Arc<StoredTable>> {
+        self.rows.as_ref()?.table.as_ref()
+    }
+
+    /// Makes every worker use this model.
+    pub fn use_only(&mut self, model: ModelName) {
+        self.model = model;
+        self.routing.models.clear();
+        self.routing.job_model_only = true;
+    }
 
     /// Returns as much of the goal as lists show and the knowledge compares.
     pub fn short_goal(&self) -> &str {
@@ -238,6 +256,17 @@ pub struct InputSpec {
     pub exclude: Vec<String>,
 }
 
+impl InputSpec {
+    /// Returns the input with all files at a path.
+    pub const fn whole(path: PathBuf) -> Self {
+        Self {
+            path,
+            include: Vec::new(),
+            exclude: Vec::new(),
+        }
+    }
+}
+
 /// Review settings. Deterministic checks always run; everything else is optional.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -296,6 +325,8 @@ pub struct WorkSpec {
     /// passages.
     pub context_tokens_max: u32,
     /// Maximum tokens per response, reasoning included. A tight budget lowers it, but not below 2 000.
+    #[serde(default = "omitted", skip_serializing_if = "is_omitted")]
+    #[schemars(!default, !skip_serializing_if, extend("default" = Self::ANSWER_TOKENS))]
     pub answer_tokens_max: u32,
     /// Maximum file size in bytes; larger files are skipped and reported.
     pub file_bytes_max: u64,
@@ -310,8 +341,14 @@ pub struct WorkSpec {
     /// Tool choice for roles that set none. `required` and a tool's name apply to a task's first request. Default: `auto`.
     pub tool_choice: Option<ToolChoice>,
     /// How long a model's answer is reused for an identical request of the same tenant, such as `1h`. Default: never.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub cache: Option<Millis>,
+    /// Whether the job was submitted without `answer_tokens_max`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schemars(skip)]
+    pub default_answer_limit: bool,
+    /// The same until the job is submitted.
+    #[serde(skip)]
+    pub omits_answer_limit: Omission,
     /// Whether the job's author left `steps_per_task_max` out. JSON and TOML keep that until the job is submitted.
     #[serde(skip)]
     pub omits_steps: Omission,
@@ -344,6 +381,10 @@ impl<'de> Deserialize<'de> for WorkSpec {
         if work.omits_steps.0 {
             work.steps_per_task_max = Self::STEPS_OF_MODELS;
         }
+        work.omits_answer_limit = Omission(is_omitted(&work.answer_tokens_max));
+        if work.omits_answer_limit.0 {
+            work.answer_tokens_max = Self::ANSWER_TOKENS;
+        }
         Ok(work)
     }
 }
@@ -353,6 +394,9 @@ impl Serialize for WorkSpec {
         let mut work = self.clone();
         if serializer.is_human_readable() && self.has_open_steps() {
             work.steps_per_task_max = omitted();
+        }
+        if serializer.is_human_readable() && self.omits_answer_limit.0 && self.has_default_answer_limit() {
+            work.answer_tokens_max = omitted();
         }
         Self::serialize(&work, serializer)
     }
@@ -370,12 +414,14 @@ impl WorkSpec {
         self.omits_steps.0 && self.steps_per_task_max == Self::STEPS_OF_MODELS
     }
 
-    /// Sets `steps_per_task_max` to its default, unless it is set.
+    /// Sets `steps_per_task_max` to its default, unless it is set, and records whether `answer_tokens_max` is.
     pub const fn settle_steps(&mut self, is_for_workers: bool) {
         if is_for_workers && self.has_open_steps() {
             self.steps_per_task_max = Self::STEPS_OF_WORKERS;
         }
         self.omits_steps = Omission(false);
+        self.default_answer_limit = self.has_default_answer_limit();
+        self.omits_answer_limit = Omission(false);
     }
 
     /// The last priority.
@@ -393,6 +439,14 @@ impl WorkSpec {
 }
 
 impl WorkSpec {
+    const ANSWER_TOKENS: u32 = 16_000;
+
+    /// Whether nobody has set `answer_tokens_max`, so that an agent keeps a limit of its own.
+    pub const fn has_default_answer_limit(&self) -> bool {
+        (self.omits_answer_limit.0 || self.default_answer_limit)
+            && self.answer_tokens_max == Self::ANSWER_TOKENS
+    }
+
     /// The highest `answer_tokens_max`.
     pub const ANSWER_TOKENS_MAX: u32 = 200_000;
 }
@@ -404,7 +458,7 @@ impl Default for WorkSpec {
             attempts_max: 3,
             steps_per_task_max: Self::STEPS_OF_MODELS,
             context_tokens_max: 32_000,
-            answer_tokens_max: 16_000,
+            answer_tokens_max: Self::ANSWER_TOKENS,
             file_bytes_max: 64 * 1024 * 1024,
             chunk_bytes: 48 * 1024,
             priority: 3,
@@ -412,6 +466,8 @@ impl Default for WorkSpec {
             temperature: None,
             tool_choice: None,
             cache: None,
+            default_answer_limit: false,
+            omits_answer_limit: Omission(true),
             omits_steps: Omission(true),
         }
     }

@@ -39,6 +39,7 @@ pub use ledger::{Compensation, EffectLedger, LedgerEntry};
 pub use nodes::{NodeStanding, NodeState};
 pub use questions::{Question, Questions};
 pub use reopening::Base;
+pub use rows::RowsState;
 pub use scores::Scores;
 pub use shared::{SharedArtifact, SharedArtifacts};
 pub use tasks::Tasks;
@@ -53,6 +54,7 @@ mod ledger;
 mod nodes;
 mod questions;
 mod reopening;
+mod rows;
 mod scores;
 mod shared;
 mod tasks;
@@ -167,6 +169,9 @@ pub struct JobState {
     /// Its child jobs.
     #[serde(default)]
     pub children: Children,
+    /// The progress of its table's rows.
+    #[serde(default)]
+    pub rows: RowsState,
 }
 
 /// What a job began with: whatever is drawn by lot for one of its tasks follows from it.
@@ -387,6 +392,7 @@ impl JobState {
             has_ended: false,
             shared: SharedArtifacts::default(),
             children: Children::default(),
+            rows: RowsState::default(),
         }
     }
 
@@ -486,6 +492,7 @@ impl JobState {
             JobEvent::WaitEnded { task_id, outcome } => self.waits.end(*task_id, outcome, &self.tasks),
             JobEvent::ChildChanged { task_id, child } => return vec![self.change_child(*task_id, child)],
             JobEvent::CallRelayed { task_id, call } => self.relay_call(*task_id, call),
+            JobEvent::RowsRetried { model } => self.retry_rows(model.as_ref()),
             JobEvent::ChoiceMade { choice } => self.note_choice(choice),
             JobEvent::ProvenanceRecorded { provenance } => self.provenance = Some(provenance.clone()),
             JobEvent::CallDecided { .. }

@@ -173,12 +173,17 @@ reason_codes! {
     IrreversibleEffect = "irreversible_effect",
     /// The task that writes the result failed; the result consists of the verified findings.
     WriterFailed = "writer_failed",
+    /// Rows of a table have failed.
+    RowsFailed = "rows_failed",
 }
 
 impl ReasonCode {
     /// Whether a job paused for this reason has run to its end with a partial result. Resuming it retries what failed.
     pub const fn ends_partial(self) -> bool {
-        matches!(self, Self::DocumentsUnread | Self::WriterFailed)
+        matches!(
+            self,
+            Self::DocumentsUnread | Self::WriterFailed | Self::RowsFailed
+        )
     }
 
     /// Whether a failure for this reason says something of the work, and not only of what it met.

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::digest::{Blob, Digest};
 use crate::fault::UserError;
-use crate::id::{ApprovalId, JobId, SignalId, TaskId, TenantId, ToolCallId};
+use crate::id::{ApprovalId, JobId, ModelName, SignalId, TaskId, TenantId, ToolCallId};
 use crate::job::budget::Limits;
 use crate::job::bundle::Bundle;
 use crate::job::call::{Resolution, Verdict};
@@ -25,8 +25,10 @@ use crate::job::event::Frame;
 use crate::job::forecast::Forecast;
 use crate::job::plan::Plan;
 use crate::job::provenance::ForkRequest;
+use crate::job::rows::BatchResults;
 use crate::job::run::{JobEnd, JobUpdate};
 use crate::job::spec::JobSpec;
+use crate::job::table::{self, TableFormat};
 use crate::job::why::Why;
 use crate::knowledge::benefit::Benefit;
 use crate::knowledge::external::{
@@ -50,6 +52,9 @@ use crate::ports::store::{ALL_ROWS, ArtifactRow, AuditReport, JobFilter, JobRow,
 
 /// What a method answers later.
 pub type Answer<'a, T> = BoxFuture<'a, Result<T, UserError>>;
+
+/// A function that changes the results of a batch before a caller gets them.
+pub type BatchFilter = dyn Fn(&mut BatchResults) + Send + Sync;
 
 /// Everything that happens to a job, in order. It ends behind [`JobUpdate::Ended`], or with an error.
 pub type JobUpdates = BoxStream<'static, Result<JobUpdate, UserError>>;
@@ -194,6 +199,22 @@ pub trait JobReads: Send + Sync {
     /// Every frame from number `from_seq` on, and what follows until the run ends that is under way or about to begin. Of a
     /// job without one, what is recorded and then how it stands.
     fn watch(&self, job_id: JobId, from_seq: u64) -> Answer<'_, JobUpdates>;
+
+    /// Returns a batch of a table's rows, counted from 0, with their results so far.
+    fn batch(&self, job_id: JobId, batch: usize) -> Answer<'_, BatchResults> {
+        Box::pin(async move { Err(table::invalid(format!("{job_id} has no batch {batch}"))) })
+    }
+
+    /// Returns all rows as a file. `filter` may change each batch first.
+    fn table<'a>(
+        &'a self,
+        job_id: JobId,
+        format: Option<TableFormat>,
+        filter: &'a BatchFilter,
+    ) -> Answer<'a, Vec<u8>> {
+        let _ = (format, filter);
+        Box::pin(async move { Err(table::invalid(format!("read the rows of {job_id} in batches"))) })
+    }
 }
 
 /// A job to submit.
@@ -214,6 +235,9 @@ pub struct Resumption {
     pub budget: Option<Limits>,
     /// Work to invalidate and redo, with everything that depends on it. The job may already have ended.
     pub invalid: Option<InvalidWork>,
+    /// For a table with failed rows: the model for them and for the rows that have not run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub model: Option<ModelName>,
 }
 
 /// A task's work that a person marks as invalid.

@@ -11,6 +11,13 @@ pub trait Extractor: Send + Sync {
 
     /// Extracts the text of a recognized file, or returns why it cannot be read.
     fn extract(&self, path: &str, bytes: &[u8]) -> Result<Extracted, SkipReason>;
+
+    /// Returns the cells of an XLSX file: a named part for each visible sheet, with one JSON list of cells on a line for each row.
+    /// A formula without a stored value is a missing cell.
+    fn cells(&self, bytes: &[u8]) -> Result<Extracted, SkipReason> {
+        let _ = bytes;
+        Err(SkipReason::Binary)
+    }
 }
 
 /// The text of a document, and where its parts are in the original.

@@ -13,6 +13,7 @@ use crate::digest::{Blob, Digest};
 use crate::fault::{AgentFailure, UserError};
 use crate::job::document::{DocumentKind, DocumentSlice, Encoding, Passage, Place, SkipReason, Skipped};
 use crate::job::extracted::Provenance;
+use crate::job::table::{self, Batches, TableHeader, TableRequest};
 use crate::job::task::ReasonCode;
 use crate::job::workspace::WorkspaceSpec;
 
@@ -68,6 +69,12 @@ pub trait Sources: Send + Sync {
         Err(SourceError::Outside {
             path: "the workspace".to_owned(),
         })
+    }
+
+    /// Reads the only input as a table.
+    fn table(&self, request: &TableRequest) -> Result<(TableHeader, Batches), UserError> {
+        let _ = request;
+        Err(table::invalid("these inputs have no table"))
     }
 }
 

@@ -378,6 +378,7 @@ impl JobRow {
             (JobStatus::Succeeded, _) => None,
             (JobStatus::Paused, Some(ReasonCode::BudgetExhausted(_))) => Some(&codes::JOB_PARTIAL),
             (JobStatus::Paused, Some(ReasonCode::DocumentsUnread)) => Some(&codes::JOB_UNREAD),
+            (JobStatus::Paused, Some(ReasonCode::RowsFailed)) => Some(&codes::ROWS_FAILED),
             (JobStatus::Paused, Some(ReasonCode::WriterFailed)) => Some(&codes::JOB_UNWRITTEN),
             (JobStatus::Paused, Some(ReasonCode::Unanswered)) => Some(&codes::JOB_ASKS),
             (JobStatus::Paused, Some(ReasonCode::AwaitingApproval)) => Some(&codes::JOB_NEEDS_APPROVAL),

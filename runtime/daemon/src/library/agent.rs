@@ -78,11 +78,12 @@ pub(super) fn erased<Input: DeserializeOwned + Send + 'static>(agent: impl Agent
     })
 }
 
-/// Returns an agent's input: its item, document or predecessors' outputs, or else its subtask, the job's parameter `input` or its goal.
+/// Returns an agent's input: its row, item, document or predecessors' outputs, or else its subtask, the job's parameter `input` or its goal.
 fn input_of(begin: &Begin) -> Value {
     let of_job = begin.task.params.get(INPUT);
     match begin.input["kind"].as_str() {
         Some("item") => begin.input["items"][0].clone(),
+        Some("row") => begin.input["row"].clone(),
         Some("document") => begin.input["passages"].clone(),
         Some("outputs") => begin.input["outputs"].clone(),
         _ => begin

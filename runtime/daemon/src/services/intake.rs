@@ -107,9 +107,10 @@ impl Admission for Intake {
             check_share(caller, &spec)?;
         }
         restrict_workspace(caller, &mut spec)?;
-        for input in &mut spec.inputs {
-            if !may_stand(caller, &input.path) {
-                input.path = self.input(&input.path, [&spec.tenant, &caller.acting_tenant()])?;
+        let table = spec.rows.as_mut().map(|rows| &mut rows.path);
+        for path in spec.inputs.iter_mut().map(|input| &mut input.path).chain(table) {
+            if !may_stand(caller, path) {
+                *path = self.input(path, [&spec.tenant, &caller.acting_tenant()])?;
             }
         }
         let named = spec.bundle.take();

@@ -47,6 +47,7 @@ use anthill_supervisors::node::{CallClaim, JobRun, LedJob, Node};
 
 mod acting;
 mod audit;
+mod batches;
 mod bodies;
 mod calls;
 mod children;

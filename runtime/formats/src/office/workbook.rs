@@ -79,7 +79,7 @@ pub(super) fn read_ods(package: &mut Package) -> Result<Extracted> {
 }
 
 /// Checks every entry against its declared size, before calamine reads any. Returns whether any cells may be merged.
-fn verify(package: &mut Package) -> Result<bool> {
+pub(super) fn verify(package: &mut Package) -> Result<bool> {
     package.names().iter().try_fold(false, |has_merges, name| {
         let bytes = package.read(name)?.unwrap_or_default();
         Ok(has_merges || kind::contains(&bytes, b"mergeCell"))

@@ -550,3 +550,18 @@ def test_a_draining_worker_takes_no_task(client, start, submit):
     finish.set()
     assert "old" in client.result(first)
     assert running.result(120) is None
+
+
+def test_a_worker_gets_each_row_of_a_table_and_needs_a_key_to_write(client, run, tmp_path):
+    (file := tmp_path / "größe.csv").write_text("id;text\n007;a\n8;b\n")
+    sent = []
+
+    def handler(task, row) -> str:
+        task.step("send", lambda: sent.append(row["id"]))
+        return row["text"].upper()
+
+    assert client.wait(job := run(handler, "", rows=client.upload(file)))["reason"] == "rows_failed"
+    assert "--key" in client.rows(job)[0]["error"] and not sent
+    client.result(job := run(handler, "", rows={"path": client.upload(file), "key": "id"}))
+    assert client.table(job) == b"id;text;output;status;error\n007;a;A;succeeded;\n8;b;B;succeeded;\n"
+    assert sorted(sent) == ["007", "8"]

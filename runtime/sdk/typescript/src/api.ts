@@ -15,7 +15,10 @@ export interface Budget {
 
 export interface JobSpec {
   name: string;
-  goal: string;
+  /** Required unless the job has `rows`. */
+  goal?: string;
+  /** A table to run one role on, such as the result of `upload`. */
+  rows?: string | { path: string; role?: string; key?: string; expected?: string; sheet?: string; sample?: number; format?: TableFormat; fresh?: boolean };
   /** A bundle's name, or that of a role that a worker has declared. */
   bundle?: string;
   model?: string;
@@ -147,3 +150,5 @@ export interface OutcomeResponse {
   reason: string;
   lesson?: Proposed | null;
 }
+
+export type TableFormat = "csv" | "tsv" | "xlsx" | "jsonl";

@@ -51,7 +51,23 @@ export class Client {
 
     cancel: (id: string) => this.#post<api.JobEnd>(path`/jobs/${id}/cancel`, {}),
 
-    resume: async (id: string, options: { budget?: api.Budget } = {}) => void (await this.#post(path`/jobs/${id}/resume`, options)),
+    /** Resumes a paused job. A table retries its failed rows, on `model` if given. */
+    resume: async (id: string, options: { budget?: api.Budget; model?: string } = {}) => void (await this.#post(path`/jobs/${id}/resume`, options)),
+
+    /** Uploads a file, and returns the path by which a job's `rows` or `inputs` name it. */
+    upload: async (name: string, body: string | Uint8Array) => (await retry(() => this.#connection.json<{ path: string }>(path`/uploads?name=${name}`, { body }), fewTimes)).path,
+
+    /** Returns the file with a job's rows and their results so far. */
+    table: async (id: string, format?: api.TableFormat): Promise<Uint8Array> => {
+      const route = path`/jobs/${id}/table` + (format ? path`?format=${format}` : "");
+      return Buffer.from(await retry(() => this.#connection.text(route, { encoding: "latin1" }), fewTimes), "latin1");
+    },
+
+    /** Returns a job's rows with their results so far, in order. */
+    rows: async (id: string): Promise<Record<string, unknown>[]> => {
+      const lines = new TextDecoder().decode(await this.jobs.table(id, "jsonl")).trimEnd().split("\n");
+      return lines.map((line) => JSON.parse(line) as Record<string, unknown>);
+    },
 
     why: (id: string) => this.#get<api.Why>(path`/jobs/${id}/why`),
 

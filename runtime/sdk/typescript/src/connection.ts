@@ -12,7 +12,9 @@ export interface ConnectionOptions {
 
 export interface RequestOptions {
   /** JSON text. A request with a body is a POST. */
-  body?: string;
+  body?: string | Uint8Array;
+  /** The encoding of the response. `latin1` keeps every byte. */
+  encoding?: "utf8" | "latin1";
   headers?: Record<string, string>;
   signal?: AbortSignal;
   /** Maximum time without data; 0 for none. */
@@ -50,7 +52,7 @@ export class Connection {
   }
 
   /** Sends one request and yields the response's text as it arrives. */
-  async *stream(path: string, { body, headers, signal, idleMs = 60_000 }: RequestOptions = {}): AsyncGenerator<string> {
+  async *stream(path: string, { body, headers, signal, idleMs = 60_000, encoding = "utf8" }: RequestOptions = {}): AsyncGenerator<string> {
     signal?.throwIfAborted();
     const request = this.#transport.request(this.#base, {
       method: body === undefined ? "GET" : "POST",
@@ -65,7 +67,7 @@ export class Connection {
     request.setTimeout(idleMs, () => idleMs > 0 && request.destroy(new Error("the request timed out")));
     try {
       const response = await new Promise<http.IncomingMessage>((resolve, reject) => request.on("response", resolve).on("error", reject).end(body));
-      response.setEncoding("utf8");
+      response.setEncoding(encoding);
       if ((response.statusCode ?? 0) >= 300) throw problemOf(response, await join(response));
       yield* response;
     } catch (error) {

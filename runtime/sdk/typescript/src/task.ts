@@ -7,7 +7,7 @@ import type { Effect, Question, Reply, Result, TaskInfo, Violation } from "./pro
 import { scope, type Run } from "./run.js";
 import { runStep, valueOf } from "./step.js";
 
-/** Returns the task's work. `value` is the subtask or the goal if the input's kind is `goal`, and otherwise the input. */
+/** Returns the task's work. `value` is the subtask or the goal if the input's kind is `goal`, the row of a table, and otherwise the input. */
 export type Handler<V = string, W = unknown> = (task: Task, value: V) => W;
 
 /** Scores a handler's work: with a boolean, a number from 0 to 1, or a lesson for later tasks, which counts as 0. */
@@ -55,7 +55,7 @@ export class Task {
   static async run(run: Run, handler: Handler<unknown>, check: Check<unknown> | undefined, logCheck: (problem: string) => void): Promise<void> {
     const task = new Task(run);
     const { info } = task;
-    const input = info.input.kind === "goal" ? (info.task.subtask ?? info.task.goal) : info.input;
+    const input = info.input.kind === "goal" ? (info.task.subtask ?? info.task.goal) : info.input.kind === "row" ? info.input.row : info.input;
     try {
       let work: unknown;
       try {

@@ -102,6 +102,14 @@ describe("Client", () => {
     assert.equal(new Connection({ server: "" }).server, "http://127.0.0.1:7700");
   });
 
+  it("runs a worker on the rows of a table", async (t) => {
+    const { jobs } = world.client;
+    await world.serve(t, "shout", (_, row) => row.text.toUpperCase());
+    const job = await jobs.submit({ name: "shout", bundle: "shout", rows: await jobs.upload("a b.csv", "id,text\n007,é\n") });
+    await jobs.result(job);
+    assert.deepEqual(await jobs.rows(job), [{ id: "007", text: "é", output: "É", status: "succeeded", error: null }]);
+  });
+
   it("follows no redirect", async (t) => {
     const paths = [];
     const server = http.createServer((request, response) => (paths.push(request.url), response.writeHead(307, { location: "/elsewhere" }).end()));

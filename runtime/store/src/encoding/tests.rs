@@ -74,6 +74,7 @@ const fn first_format(event: &JobEvent) -> u8 {
         JobEvent::SharedArtifactChanged { .. }
         | JobEvent::ChildChanged { .. }
         | JobEvent::CallRelayed { .. } => 13,
+        JobEvent::RowsRetried { .. } => 14,
         JobEvent::ChoiceMade { .. }
         | JobEvent::ResultSelected { .. }
         | JobEvent::WaitStarted { .. }

@@ -102,11 +102,15 @@ impl Failures {
                 message: message.clone(),
             })
         });
-        let trouble = Trouble {
+        let mut trouble = Trouble {
             failed_tasks: nodes.map(|(_, failed)| failed.len() as u64).sum(),
             tasks: tasks.collect(),
             tools: tools.take(Trouble::NAMED_MAX).collect(),
         };
+        if job.has_batches() && job.row_counts().failed > 0 {
+            trouble.failed_tasks = job.row_counts().failed;
+            trouble.tasks = job.failed_rows().take(Trouble::NAMED_MAX).collect();
+        }
         (!trouble.is_empty()).then(|| Box::new(trouble))
     }
 }

@@ -131,6 +131,9 @@ const JOURNAL_MIGRATIONS: [&str; JOURNAL_FORMAT as usize] = [
     "
     -- Event format 13: shared artifacts and child jobs.
 ",
+    "
+    -- Event format 14: the rows of a table.
+",
 ];
 
 /// Opens the journal for its one writer and brings its tables up to date.

@@ -15,6 +15,7 @@ use super::render::{Builder, Rendering, Role};
 
 mod extracted;
 mod fields;
+pub(super) mod header;
 mod headings;
 pub(super) mod html;
 pub(super) mod json;

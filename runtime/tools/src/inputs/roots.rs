@@ -141,6 +141,23 @@ impl Roots {
         Ok(seen.tree)
     }
 
+    /// Opens the one file that the inputs have. A file that is named itself may be the output of a job.
+    pub(super) fn only_file(&self) -> Result<(String, (File, Metadata)), SourceError> {
+        if let [root @ Root { file: Some(name), .. }] = self.all.as_slice() {
+            return Ok((name.clone(), root.open_plain(name, name)?));
+        }
+        match self.walk()?.files.as_slice() {
+            [name] => Ok((name.clone(), self.open_file(name)?)),
+            files => Err(unreadable(
+                "rows",
+                &format!(
+                    "expected one file, but the directory or upload has {}",
+                    files.len()
+                ),
+            )),
+        }
+    }
+
     /// Opens a file of the inputs, and nothing else.
     pub(super) fn open_file(&self, path: &str) -> Result<(File, Metadata), SourceError> {
         let (root, below) = self.resolve(path)?;

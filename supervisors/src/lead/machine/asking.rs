@@ -81,7 +81,7 @@ impl<'a> Material<'a> {
             job_id: self.job.job_id,
             task_id: key.task_id,
             seed: self.seed(key),
-            cut: (!self.planted.recall_past_cut).then_some(cut),
+            cut: (!self.planted.recall_past_cut && self.job.table().is_none()).then_some(cut),
             peers: peers(self.job, key),
             tenant: agent.spec.tenant.clone(),
             scope: agent.scope(role)?,

@@ -97,6 +97,9 @@ pub(super) fn receipt_state(job: &JobState, key: AgentKey) -> Option<&ReceiptSta
 
 /// The model that the receipt of a worker names, or else the one that has taken its task over.
 pub(super) fn routed(job: &JobState, key: AgentKey) -> Option<&ModelName> {
+    if job.rows.submitted.is_some() {
+        return None;
+    }
     let receipt = receipt_state(job, key).and_then(|state| state.receipt.as_deref());
     let pinned = job.node_of(key.task_id).and_then(|(_, node)| pinned_model(node));
     let chosen = pinned.or_else(|| receipt?.model.as_ref());

@@ -25,6 +25,7 @@ use anthill_contracts::trace::JobTrace;
 use serde::{Deserialize, Serialize};
 
 use super::assignment::author_of;
+use super::batches;
 use super::ending::Closing;
 use super::inheritance::Inheritance;
 use super::parts::{PARTS_AUTHOR, lineage};
@@ -148,8 +149,13 @@ fn usage_of(child: &BudgetedJob) -> ChildUsage {
                 .0 += 1;
         }
     }
-    let subtasks =
-        |fits: fn(TaskStatus) -> bool| child.tasks.values().skip(1).filter(move |task| fits(task.status));
+    let subtasks = |fits: fn(TaskStatus) -> bool| {
+        child
+            .tasks
+            .values()
+            .skip(if child.table().is_some() { usize::MAX } else { 1 })
+            .filter(move |task| fits(task.status))
+    };
     for task in subtasks(|status| status == TaskStatus::Failed) {
         let failure = Trouble::message(task.detail.as_deref().unwrap_or_default());
         failed_tools.entry(DELEGATE.to_owned()).or_insert((0, failure)).0 += 1;
@@ -167,6 +173,7 @@ fn usage_of(child: &BudgetedJob) -> ChildUsage {
         billing: child.billing,
         warnings: child.warnings.clone(),
         failed_tools,
+        rows: child.table().map(|_| Box::new(child.batch_progress())),
     }
 }
 
@@ -179,7 +186,7 @@ fn stop_of(child: &BudgetedJob, is_recent: bool) -> ChildStop {
     let detail = child.detail.clone();
     match (child.status, child.reason.unwrap_or(ReasonCode::Defect)) {
         (JobStatus::Succeeded, _) => {
-            let task = child.tasks.values().next();
+            let task = child.tasks.values().next().filter(|_| child.table().is_none());
             let work =
                 task.and_then(|task| Some((Arc::clone(task.versions.last()?), task.reviews.last().cloned())));
             ChildStop::Succeeded {
@@ -217,6 +224,7 @@ pub(super) fn opening(
         instructions: own.instructions.clone(),
         review: own.review,
         budget: own.budget,
+        optional: job.has_batches(),
         items: task.item.iter().map(|item| item.label.clone()).collect(),
         part: own.part.as_ref().map(|_| Box::new(Part::Assignment)),
         ..PlanNode::new(own.id.clone(), own.kind)
@@ -225,7 +233,8 @@ pub(super) fn opening(
         nodes: vec![Arc::new(node)],
         ..Plan::default()
     };
-    let spec = job.spec.as_deref()?;
+    let current = job.spec.as_deref()?;
+    let spec = job.rows.submitted.as_deref().unwrap_or(current);
     let mut spec = JobSpec {
         shape: Shape::Plan,
         plan: Some(plan.clone()),
@@ -234,6 +243,10 @@ pub(super) fn opening(
         ..spec.clone()
     };
     spec.work.omits_steps = Omission::default();
+    spec.work.omits_answer_limit = Omission::default();
+    if job.has_batches() {
+        batches::narrow(&mut spec, job, task_id)?;
+    }
     let above = lineage(job, task_id)
         .skip(1)
         .filter_map(|above| author_of(job, above).map(str::to_owned));
@@ -263,9 +276,17 @@ pub(super) fn opening(
             author: PARTS_AUTHOR.to_owned(),
         },
     ];
-    events.extend(task.item.clone().map(|item| JobEvent::NodeExpanded {
-        node: own.id.clone(),
-        items: vec![item],
+    events.extend(job.rows.submitted.as_ref().map(|_| JobEvent::RowsRetried {
+        model: Some(current.model.clone()),
     }));
+    events.extend(
+        task.item
+            .clone()
+            .filter(|_| !job.has_batches())
+            .map(|item| JobEvent::NodeExpanded {
+                node: own.id.clone(),
+                items: vec![item],
+            }),
+    );
     Some(events)
 }

@@ -17,6 +17,7 @@ use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::job::wait::{DELEGATE, EXPAND};
 use anthill_contracts::ports::clock::Timestamp;
 
+use super::batches::children_at_once;
 use super::child_protocol::{ChildOrder, ChildReport, ChildStop, opening};
 use super::ending::{Closing, LeadState};
 use super::messages::{Cx, LeadStep};
@@ -54,6 +55,9 @@ impl<B: Bugs> Lead<B> {
         let Some(((_, node), plan)) = job.node_of(task_id).zip(job.plan.as_ref()) else {
             return false;
         };
+        if job.table().is_some() {
+            return job.has_batches() && node.part.is_none();
+        }
         let task = &job.tasks[&task_id];
         // A child would not get a person's objections.
         let is_untouched = || !task.has_begun() && task.objections().next().is_none();
@@ -101,7 +105,7 @@ impl<B: Bugs> Lead<B> {
         }
         while self.state == LeadState::Working
             && self.deferred.is_empty()
-            && self.children.links.len() < self.record.agents_max()
+            && self.children.links.len() < self.children_max()
             && let Some(task_id) = self.children.queue.front().copied()
         {
             let job = &self.record.job;
@@ -121,6 +125,14 @@ impl<B: Bugs> Lead<B> {
             }
             self.children.queue.pop_front();
         }
+    }
+
+    fn children_max(&self) -> usize {
+        let spec = self.record.job.spec.as_ref().filter(|spec| spec.rows.is_some());
+        spec.map_or_else(
+            || self.record.agents_max(),
+            |spec| children_at_once(spec) as usize,
+        )
     }
 
     /// Returns a child's share of what is left. If that is too little, it waits for other reservations, or the job pauses.
@@ -145,7 +157,7 @@ impl<B: Bugs> Lead<B> {
         }
         // One share stays with the parent's own agents.
         let shares =
-            1 + (self.children.links.len() + self.children.queue.len()).min(self.record.agents_max()) as u64;
+            1 + (self.children.links.len() + self.children.queue.len()).min(self.children_max()) as u64;
         Some(Amount::from_fn(|dimension| {
             let left = job
                 .ledger
@@ -201,20 +213,23 @@ impl<B: Bugs> Lead<B> {
             .links
             .values()
             .filter_map(|(_, report)| report.as_ref());
-        for (task_id, spent) in reports
-            .map(|report| (report.task_id, report.usage.spent))
+        for (task_id, spent, rows) in reports
+            .map(|report| (report.task_id, report.usage.spent, report.usage.rows.clone()))
             .collect::<Vec<_>>()
         {
             let child = &self.record.job.children.of[&task_id];
             let cost = spent.minus(child.usage.spent);
             if let ChildPhase::Running(grant) = child.phase
-                && cost.steps > 0
+                && (cost.steps > 0 || rows != child.usage.rows)
             {
                 self.children.charged_at = self.record.now;
-                self.children.needs.remove(&task_id);
+                if cost.steps > 0 {
+                    self.children.needs.remove(&task_id);
+                }
                 self.change_child(task_id, |child| {
                     child.phase = ChildPhase::Running(grant.minus(cost));
                     child.usage.spent = child.usage.spent.plus(cost);
+                    child.usage.rows = rows;
                 });
             }
         }

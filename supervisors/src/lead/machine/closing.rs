@@ -51,6 +51,9 @@ impl<B: Bugs> Lead<B> {
     }
 
     fn finish(&mut self, cx: Cx) {
+        if self.record.job.table().is_some() {
+            return self.finish_rows(cx);
+        }
         if self.record.job.job_id.is_child() {
             return self.finish_child(cx);
         }

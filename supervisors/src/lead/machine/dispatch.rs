@@ -18,6 +18,7 @@ use anthill_contracts::job::call::{
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::job::protocol::StepEffect;
+use anthill_contracts::job::rows::RowsSpec;
 use anthill_contracts::job::state::LedgerEntry;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::job::wait::LEAD_TOOLS;
@@ -118,6 +119,12 @@ impl<B: Bugs> Lead<B> {
                 detail: format!(
                     "after a restart, its program asked for a different write at step {seq}; keep the time and random values out of arguments"
                 ),
+                concerns_job: false,
+            }))
+        } else if job.table().is_some_and(|table| table.layout.key.is_none()) {
+            Some(AfterStop::Fail(AgentFailure {
+                reason: ReasonCode::PolicyDenied,
+                detail: RowsSpec::needs_key(&call.intent.call.tool),
                 concerns_job: false,
             }))
         } else if let Some(rival) = self.record.inheritance.rival {
@@ -304,12 +311,11 @@ impl<B: Bugs> Lead<B> {
         }
         if ruling.decision == Decision::Allow
             && self.undone_by(task_id).is_none()
-            && self
+            && let Some(message) = self
                 .record
                 .inheritance
-                .may_be_reworded(job, &call.intent.call.tool)
+                .doubt(job, task_id, &call.intent.call.tool)
         {
-            let message = "the forked job has called this tool with other arguments, which may differ only by the order of changes to a shared artifact";
             return PolicyRuling::without_rule(Decision::Ask, message);
         }
         if ruling.decision == Decision::Allow && self.insists(call) {

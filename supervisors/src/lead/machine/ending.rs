@@ -156,6 +156,7 @@ impl Closing {
                         | ReasonCode::DescriptorsExhausted
                         | ReasonCode::ProgramFailed
                         | ReasonCode::SecretMissing
+                        | ReasonCode::RowsFailed
                 ),
             },
             Self::Held(_) | Self::Drain => true,

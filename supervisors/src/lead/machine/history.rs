@@ -243,6 +243,7 @@ impl<B: Bugs> Lead<B> {
         let receipt = receipt_state(job, from).and_then(|state| state.receipt.as_deref());
         let role = self.role_of(task_id).map(|role| &role.spec.run);
         !spec.inputs.is_empty()
+            || spec.rows.is_some()
             || steps.any(|step| matches!(&step.kind, StepKind::Tool { tool, .. } if !is_pure(tool)))
             || deps.any(|dep| carries_output(plan, dep))
             || receipt.is_some_and(|receipt| receipt.exposures.iter().any(|exposure| exposure.kept))

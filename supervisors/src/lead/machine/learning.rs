@@ -30,8 +30,8 @@ use anthill_contracts::job::step::{Phase, StepRecord};
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::knowledge::recall::{Cut, RunReport, Spent};
 use anthill_contracts::knowledge::signal::{
-    EvidenceClass, Outcome, PROPOSALS_PER_RUN_MAX, Polarity, Proposal, Receipt, SignalBody, Trigger,
-    worker_receipt,
+    CHECK_SOURCE, EvidenceClass, Outcome, PROPOSALS_PER_RUN_MAX, Polarity, Proposal, Receipt, SignalBody,
+    Trigger, worker_receipt,
 };
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::JobStatus;
@@ -139,6 +139,11 @@ impl Record {
             .get(&task_id)
             .filter(|_| failure.is_none())
             .and_then(|task| contrast(&task.reviews));
+        let contrast = self
+            .job
+            .table()
+            .and_then(|_| objection_of_check(self.job.tasks.get(&task_id)?))
+            .or(contrast);
         let lessons = self.handed_in(task_id).iter().cloned();
         let own = lessons.filter(|lesson| lesson.polarity == polarity);
         let proposals: Vec<Proposal> = contrast
@@ -553,6 +558,21 @@ fn contrast(reviews: &[Review]) -> Option<Proposal> {
         "Work of this kind was sent back for {}, and passed once that was mended: check for it before you answer.",
         named.join(" and ")
     )))
+}
+
+/// Returns a check's first objection to a row, as a lesson for later ones.
+fn objection_of_check(task: &TaskState) -> Option<Proposal> {
+    let found = task
+        .rejected()
+        .flat_map(|review| &review.violations)
+        .find(|violation| violation.reason == ReasonCode::CheckRejected)?;
+    Some(Proposal {
+        source: CHECK_SOURCE.to_owned(),
+        ..warning(format!(
+            "A check rejected an earlier answer: {:.400}",
+            found.detail
+        ))
+    })
 }
 
 fn warning(text: String) -> Proposal {

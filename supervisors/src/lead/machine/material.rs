@@ -24,6 +24,7 @@ use anthill_contracts::ports::tool::ToolSpec;
 use anthill_contracts::trace::JobTrace;
 
 use super::assignment::{author_of, covered, inputs, receipt_state, verified_node, verified_subject};
+use super::batches::spec_for_reuse;
 use super::bugs::LeadBugs;
 use super::changes::{self, Owners, outputs_for};
 use super::ladder::refused_work;
@@ -251,7 +252,7 @@ impl<'a> Material<'a> {
         }
         Some(Lookup {
             task_id,
-            spec: self.job.spec.clone()?,
+            spec: spec_for_reuse(self.job, task_id)?,
             bodies: inputs(self.job, node),
             covered: if item.is_some() {
                 Covered::default()
@@ -421,7 +422,8 @@ impl<'a> Material<'a> {
         if !before.is_empty() {
             return Some(before);
         }
-        match self.job.plan.as_ref()?.source_of(node) {
+        let source = self.job.plan.as_ref()?.source_of(node);
+        match self.job.table().map_or(source, |_| ListSource::Inputs) {
             ListSource::Inputs => self.listed.as_ref().map(|listed| listed.items.clone()),
             ListSource::Written(items) => {
                 let items = items.iter().map(|text| Arc::new(Item::written(&**text)));

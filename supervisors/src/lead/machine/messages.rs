@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anthill_actors::agent::{AgentCommand, AgentFailure, AgentKey, AgentReport};
 use anthill_contracts::digest::{Blob, Digest};
-use anthill_contracts::id::{NodeId, ReceiptId, TaskId};
+use anthill_contracts::id::{ModelName, NodeId, ReceiptId, TaskId};
 use anthill_contracts::job::artifact::ArtifactVersion;
 use anthill_contracts::job::budget::Limits;
 use anthill_contracts::job::document::DocumentSlice;
@@ -72,6 +72,13 @@ pub enum JobRequest {
     Compensate {
         /// The caller.
         by: String,
+    },
+    /// Retries the failed rows of a table with another model.
+    RetryRows {
+        /// The model.
+        model: ModelName,
+        /// The number of earlier retries, so that a restarted lead does not retry again.
+        retries: u32,
     },
 }
 

@@ -36,7 +36,7 @@ enum Decided {
 impl<B: Bugs> Lead<B> {
     /// Begins every node whose dependencies have ended; repeats while that ends further nodes.
     pub(super) fn advance_nodes(&mut self) {
-        if self.state != LeadState::Working || self.record.job.compensation.is_some() {
+        if self.state != LeadState::Working || self.record.job.compensation.is_some() || self.awaits_rows() {
             return;
         }
         loop {

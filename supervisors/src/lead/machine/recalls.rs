@@ -1,6 +1,7 @@
 //! Taking the job's cut of the knowledge, recalling signals for agents, and reporting outcomes.
 
 use anthill_actors::agent::{AgentKey, AgentKind};
+use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{ReceiptId, TaskId};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::knowledge::recall::Cut;
@@ -17,6 +18,13 @@ use super::{Bugs, Lead};
 impl<B: Bugs> Lead<B> {
     /// Asks what an agent is shown, as of the job's beginning, once that is held.
     fn recall_at_beginning(&mut self, key: AgentKey) {
+        // Rows learn from earlier rows, so the knowledge holds nothing still for them.
+        if self.holding == Holding::Unasked && self.record.job.table().is_some() {
+            self.holding = Holding::Held(Cut {
+                digest: Digest::of(&[]),
+                at: self.record.now,
+            });
+        }
         match self.holding {
             Holding::Unasked => {
                 self.holding = Holding::Asked;

@@ -40,7 +40,7 @@ impl<'a> Standing<'a> {
         let reviewed = self
             .job
             .node_of(task_id)
-            .is_some_and(|(_, node)| node.review && node.part.is_none());
+            .is_some_and(|(_, node)| (node.review || self.job.table().is_some()) && node.part.is_none());
         // Reused work would not change a workspace.
         reviewed && self.job.has_agent(task_id) && !self.job.has_workspace()
     }

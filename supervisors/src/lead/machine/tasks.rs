@@ -23,6 +23,9 @@ impl<B: Bugs> Lead<B> {
         if self.record.job.compensation.is_some() {
             return;
         }
+        if self.record.job.table().is_some() {
+            return self.take_up_rows();
+        }
         let failure = self.standing().planning_failure(self.proposals);
         match (&self.record.job.plan, failure) {
             (Some(_), _) if self.record.job.retry_due => {
@@ -55,7 +58,7 @@ impl<B: Bugs> Lead<B> {
     /// Gives free workers to waiting tasks.
     pub(super) fn start_ready(&mut self) {
         let agents_max = self.record.agents_max();
-        while self.state == LeadState::Working && self.phases.busy() < agents_max {
+        while self.state == LeadState::Working && self.phases.busy() < agents_max && !self.awaits_rows() {
             let Some(task_id) = self.phases.next_queued() else {
                 return;
             };
@@ -100,7 +103,7 @@ impl<B: Bugs> Lead<B> {
         // Work that was called wrong would be found again; what is done now takes its place.
         let untouched = task
             .is_some_and(|task| !task.has_begun() && !task.own_reviews().iter().any(Review::is_by_person));
-        match memo.filter(|_| untouched) {
+        match memo.filter(|memo| untouched && self.may_reuse(task_id, memo)) {
             None => self.start_attempt(task_id),
             Some(memo) => {
                 let reused = Reuse {
@@ -137,6 +140,7 @@ impl<B: Bugs> Lead<B> {
             detail,
         });
         self.supervise_failure(task_id);
+        self.pause_failing_rows();
         self.advance_nodes();
     }
 
@@ -145,7 +149,8 @@ impl<B: Bugs> Lead<B> {
         self.record.release_all(task_id);
         let memo = self.looked_up.get_mut(&task_id).and_then(Option::take);
         // Other jobs would take it for work that had all that it needs.
-        let memo = memo.filter(|_| !self.record.had_less(task_id) && !self.is_draft());
+        let memo = memo
+            .filter(|_| !self.record.had_less(task_id) && !self.is_draft() && !self.is_doubtful_row(task_id));
         self.record.propose(task_id, None);
         self.record.emit(JobEvent::TaskSucceeded {
             task_id,

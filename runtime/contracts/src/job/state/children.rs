@@ -66,6 +66,9 @@ impl JobState {
 
     /// Returns the number of tasks in its tree that count, and of those that have succeeded. Skipped tasks and relay tasks do not.
     pub fn task_counts(&self) -> (u64, u64) {
+        if let Some(table) = self.table().filter(|_| !self.job_id.is_child()) {
+            return (table.rows(), self.row_counts().succeeded);
+        }
         let relays = self.children.calls.keys().map(|relay| self.tasks[relay].status);
         let all = self.tasks.len()
             - self.skipped()
@@ -108,6 +111,9 @@ impl JobState {
     }
 
     pub(super) fn change_child(&mut self, task_id: TaskId, child: &Arc<Child>) -> usize {
+        if self.has_batches() {
+            self.count_batch(task_id, child);
+        }
         let position = self.spend(task_id, self.children.uncharged(task_id, child));
         let before = self.children.of.insert(task_id, Arc::clone(child));
         let before = before.map_or((0, 0), |before| before.usage.subtasks);

@@ -197,7 +197,7 @@ impl Waits {
             self.queued.entry(wait.task_id).and_modify(|queued| {
                 queued.retain(|other| {
                     other.by == by && other.wait.request.is_some() && other.wait.wanted != wait.wanted
-                })
+                });
             });
             let before = self.calls.insert(wait.task_id, state);
             self.overtaken

@@ -105,7 +105,12 @@ impl Equipment {
 
 /// Returns the folders and paths that a job reads. Every node can read an upload.
 pub fn of_inputs(spec: &JobSpec) -> Resources {
-    let paths = spec.inputs.iter().map(|input| input.path.as_path());
+    let table = spec
+        .rows
+        .iter()
+        .filter(|rows| rows.table.is_none())
+        .map(|rows| rows.path.as_path());
+    let paths = spec.inputs.iter().map(|input| input.path.as_path()).chain(table);
     let needs = paths.filter_map(|path| match Input::of(path, &spec.tenant) {
         Input::Upload(..) => None,
         Input::Folder(name, _) => Some(format!("folder:{name}@{}", spec.tenant)),

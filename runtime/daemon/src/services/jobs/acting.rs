@@ -8,6 +8,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::forecast::Forecast;
+use anthill_contracts::job::provenance::ForkRequest;
 use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
@@ -366,17 +367,39 @@ impl Acting {
     async fn resume(
         &self,
         row: &JobRow,
-        Resumption { budget, invalid }: Resumption,
+        Resumption {
+            budget,
+            invalid,
+            model,
+        }: Resumption,
     ) -> Result<Begun, UserError> {
         let (node, job_id) = (&self.shared.node, row.job_id);
         self.readmit(job_id).await?;
+        if let Some(model) = &model {
+            if invalid.is_some() {
+                return Err(UserError::new(
+                    &codes::REQUEST_INVALID,
+                    "set either `model` or `invalid`",
+                ));
+            }
+            // The caller may choose the models that it could for a fork.
+            self.forked(
+                job_id,
+                ForkRequest {
+                    model: Some(model.clone()),
+                    ..ForkRequest::default()
+                },
+            )
+            .await?;
+        }
         let room = self.room_for(row).await?;
-        let resumed = match invalid {
-            Some(wrong) => {
+        let resumed = match (invalid, model) {
+            (_, Some(model)) => node.retry_rows(job_id, budget, model).await,
+            (Some(wrong), _) => {
                 node.invalidate(job_id, budget, (wrong.task_id, wrong.because))
                     .await
             }
-            None => node.resume(job_id, budget).await,
+            _ => node.resume(job_id, budget).await,
         };
         self.keep(job_id, room, resumed.map(Some)).await
     }
@@ -450,7 +473,11 @@ impl Acting {
                 .store
                 .tasks_at(
                     child.job_id,
-                    if verdict.task_id.is_some() { 0..1 } else { ALL_ROWS },
+                    if verdict.task_id.is_some() && child.usage.rows.is_none() {
+                        0..1
+                    } else {
+                        ALL_ROWS
+                    },
                 )
                 .await?;
             tasks.insert(

@@ -114,6 +114,7 @@ impl JobControl for Control {
     fn resume(&self, job_id: JobId, how: Resumption) -> Answer<'_, ()> {
         let command = match &how {
             Resumption { invalid: Some(_), .. } => "job invalidate",
+            Resumption { model: Some(_), .. } => "job resume --model",
             Resumption { budget: Some(_), .. } => "job resume --budget",
             Resumption { .. } => "job resume",
         };

@@ -132,15 +132,22 @@ impl Acting {
     }
 
     /// Returns the parent's specification with the caller's changes, as admitted for the caller.
-    async fn forked(&self, parent: JobId, request: ForkRequest) -> Result<JobSpec, UserError> {
+    pub(super) async fn forked(&self, parent: JobId, request: ForkRequest) -> Result<JobSpec, UserError> {
         let first = self.wall.pass(parent).await?.frames(1, 1).await?;
         let spec = first
             .first()
             .and_then(Frame::spec)
             .ok_or_else(|| UserError::new(&codes::DEFECT, "the journal does not start with a spec"))?;
         let (mut spec, caller) = (JobSpec::clone(spec), self.caller.clone());
+        let rows = spec.rows.take();
+        if request.live && rows.is_some() {
+            return Err(UserError::new(
+                &codes::REQUEST_INVALID,
+                "a job with `rows` has no live fork: run its table again, which repeats no write",
+            ));
+        }
         if let Some(model) = request.model {
-            (spec.model, spec.routing.models, spec.routing.job_model_only) = (model, Vec::new(), true);
+            spec.use_only(model);
         }
         (spec.name, spec.draft) = (name_of_copy("fork", &spec.name), !request.live);
         (spec.trace, spec.work.cache) = (None, None);
@@ -159,6 +166,7 @@ impl Acting {
                 )?;
                 Ok(JobSpec {
                     inputs,
+                    rows,
                     bundle: admitted.bundle.clone().or(kept),
                     ..admitted
                 })

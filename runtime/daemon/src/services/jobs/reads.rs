@@ -7,14 +7,17 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::job::comparison::Comparison;
 use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::plan::Plan;
+use anthill_contracts::job::rows::BatchResults;
+use anthill_contracts::job::table::TableFormat;
 use anthill_contracts::job::why::Why;
 use anthill_contracts::ports::calls::{CallAudit, CallAuditQuery, CallFilter, CallView};
-use anthill_contracts::ports::colony::{Answer, JobReads, JobUpdates, JobView};
+use anthill_contracts::ports::colony::{Answer, BatchFilter, JobReads, JobUpdates, JobView};
 use anthill_contracts::ports::store::{ArtifactRow, AuditReport, JobFilter, StepRow, TaskRow};
 
 use super::wall::Wall;
 use super::watching::Watching;
 use super::{audit, calls, comparing, why};
+use crate::table_file;
 
 /// The jobs of a caller.
 pub(super) struct Reads(pub(super) Wall);
@@ -66,6 +69,19 @@ impl JobReads for Reads {
 
     fn body(&self, job_id: JobId, digest: Digest) -> Answer<'_, Blob> {
         Box::pin(async move { Ok(self.0.pass(job_id).await?.body(digest).await?) })
+    }
+
+    fn batch(&self, job_id: JobId, batch: usize) -> Answer<'_, BatchResults> {
+        Box::pin(super::batches::results(&self.0, job_id, batch))
+    }
+
+    fn table<'a>(
+        &'a self,
+        job_id: JobId,
+        format: Option<TableFormat>,
+        filter: &'a BatchFilter,
+    ) -> Answer<'a, Vec<u8>> {
+        Box::pin(table_file::write(self, job_id, format, filter))
     }
 
     fn verify(&self, job_id: Option<JobId>) -> Answer<'_, AuditReport> {

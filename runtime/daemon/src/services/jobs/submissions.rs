@@ -118,10 +118,11 @@ pub(super) fn name_of(caller: &Caller, key: &str) -> Result<String, UserError> {
 /// The hash of a job as it was asked for.
 pub(super) fn hash_of(spec: &JobSpec) -> Result<Digest, UserError> {
     let invalid = |error| UserError::new(&codes::SPEC_VALUE, error);
-    // Releases did not tell an omitted step limit from its default.
+    // Releases did not tell an omitted limit from its default.
     let written = |mut spec: JobSpec| {
         spec.trace = None;
         spec.work.settle_steps(false);
+        spec.work.default_answer_limit = false;
         serde_json::to_value(spec).map_err(invalid)
     };
     let mut asked = written(spec.clone())?;

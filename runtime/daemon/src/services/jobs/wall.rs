@@ -246,6 +246,11 @@ impl VisibleJob {
         self.behind.store.frames(self.job_id, from_seq, frames_max).await
     }
 
+    /// Returns a body whose hash was read from this job or its children, and not from the caller.
+    pub(super) async fn own_body(&self, digest: Digest) -> Result<Blob, StoreError> {
+        self.behind.store.blob(digest).await
+    }
+
     /// A body that its journal names. Any other is answered as the store answers for one that is nowhere.
     pub(super) async fn body(&self, digest: Digest) -> Result<Blob, StoreError> {
         let Behind { store, bodies, .. } = &*self.behind;

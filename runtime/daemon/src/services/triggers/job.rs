@@ -53,6 +53,7 @@ fn read(file: &Path) -> Result<JobSpec, UserError> {
         }
     };
     spec.inputs.iter_mut().for_each(|input| place(&mut input.path));
+    spec.rows.iter_mut().for_each(|rows| place(&mut rows.path));
     if let Some(BundleRef::Folder(path)) = &mut spec.bundle {
         place(path);
     }

@@ -6,6 +6,7 @@ import time
 import uuid
 from collections.abc import Generator, Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, Literal
 from urllib.parse import quote, urlencode
 
@@ -58,7 +59,7 @@ class Client:
         self,
         /,
         bundle: str,
-        goal: str,
+        goal: str = "",
         *,
         idempotency_key: str | None = None,
         traceparent: str | None = None,
@@ -109,9 +110,23 @@ class Client:
         """Cancels a job permanently, and returns how it ended."""
         return dict(self._change(f"/jobs/{_part(job_id)}/cancel", None))
 
-    def resume(self, job_id: str, *, budget: Mapping[str, Any] | None = None) -> None:
-        """Resumes a paused job, optionally with higher limits."""
-        self._change(f"/jobs/{_part(job_id)}/resume", {"budget": budget})
+    def resume(self, job_id: str, *, budget: Mapping[str, Any] | None = None, model: str | None = None) -> None:
+        """Resumes a paused job, optionally with higher limits. A table retries its failed rows, on `model` if given."""
+        self._change(f"/jobs/{_part(job_id)}/resume", {"budget": budget, **({"model": model} if model else {})})
+
+    def upload(self, file: str | Path) -> str:
+        """Uploads a file, and returns the path by which a job's `rows` or `inputs` name it."""
+        return str(
+            decode(self._send("POST", f"/uploads?name={_part(Path(file).name)}", Path(file).read_bytes()))["path"]
+        )
+
+    def table(self, job_id: str, format: Literal["csv", "tsv", "xlsx", "jsonl"] | None = None) -> bytes:
+        """Returns the file with a job's rows and their results so far."""
+        return self._send("GET", f"/jobs/{_part(job_id)}/table" + (f"?format={_part(format)}" if format else ""))
+
+    def rows(self, job_id: str) -> list[Row]:
+        """Returns a job's rows with their results so far, in order."""
+        return [decode(line) for line in self.table(job_id, "jsonl").splitlines()]
 
     def why(self, job_id: str) -> Row:
         """Explains why a job is not progressing."""

@@ -146,5 +146,7 @@ class AsyncTask(_BaseTask):
 
 
 def value_of(task: Task | AsyncTask) -> Any:
-    """Returns what a handler works on: its subtask or the job's goal, unless its role has another input."""
+    """Returns what a handler works on: its subtask or the job's goal, unless it has a row or another input."""
+    if task.input["kind"] == "row":
+        return task.input["row"]
     return task.description["task"].get("subtask", task.goal) if task.input["kind"] == "goal" else task.input

@@ -5,9 +5,8 @@
 use std::sync::Arc;
 
 use super::Page;
+use crate::inputs::parse::header::is_header;
 use crate::inputs::render::{Builder, CELL_SEPARATOR};
-
-mod labels;
 
 /// Longest header that is kept, in bytes.
 const HEADER_BYTES_MAX: usize = 4096;
@@ -220,7 +219,7 @@ impl Table {
             }
             (State::Empty, RowKind::Unmarked) => self.state = State::FirstRow(row.labels()),
             (State::Header(labels), _) => self.header = joined(&labels),
-            (State::FirstRow(first), _) if labels::is_header(&first, &row.labels()) => {
+            (State::FirstRow(first), _) if is_header(&first, &row.labels()) => {
                 self.header = joined(&first);
             }
             _ => {}

@@ -11,7 +11,7 @@ mod cells;
 mod layout;
 
 pub(in crate::inputs) use self::cells::{Cell, Cells, Edges};
-pub(in crate::inputs) use self::layout::delimiter;
+pub(in crate::inputs) use self::layout::{DELIMITERS, declaration, delimiter};
 
 /// The position in a file at which a segment starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,10 +36,12 @@ impl Resume {
 /// Parses one segment.
 pub(super) fn parse(text: &str, resume: Option<Resume>, page: &mut Page) {
     let resume = resume.unwrap_or_else(|| Resume::new(delimiter(text)));
-    let (mut start, mut table_start) = (0, 0);
+    let mut start = 0;
+    let mut table_start = 0;
+    let mut header_end = 0;
     if !page.tables.is_open() {
-        start = layout::declaration(text).map_or(0, |(_, length)| length);
-        table_start = layout::table_start(text, start, resume.delimiter);
+        start = declaration(text).map_or(0, |(_, length)| length);
+        (table_start, header_end) = layout::table_start(text, start, resume.delimiter);
     }
     let mut row = Row::at(resume.column);
     for cell in Cells::new(text, start, resume.delimiter, resume.edges) {
@@ -48,7 +50,12 @@ pub(super) fn parse(text: &str, resume: Option<Resume>, page: &mut Page) {
         if cell.ends_row && cell.start < table_start {
             std::mem::take(&mut row).end(page);
         } else if cell.ends_row {
-            table::end_row(std::mem::take(&mut row), RowKind::Unmarked, page);
+            let kind = if cell.start < header_end {
+                RowKind::Header
+            } else {
+                RowKind::Unmarked
+            };
+            table::end_row(std::mem::take(&mut row), kind, page);
         }
     }
 }

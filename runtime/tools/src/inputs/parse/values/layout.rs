@@ -1,28 +1,16 @@
 //! Infers the delimiter and the title rows of separated values from the first rows.
 
 use super::cells::{Cells, Edges};
+use crate::inputs::parse::header::{self, SAMPLE_ROWS};
 
 /// The delimiters. Of two that fit equally well, the later one is chosen: decimal commas are common between the others.
-const DELIMITERS: [u8; 4] = [b'|', b',', b';', b'\t'];
+pub(in crate::inputs) const DELIMITERS: [u8; 4] = [b'|', b',', b';', b'\t'];
 
 /// Size of the sample.
 const SAMPLE_BYTES: usize = 64 * 1024;
-const SAMPLE_ROWS: usize = 100;
-
-/// The shape of a row that has text.
-#[derive(Debug, Clone, Copy, Default)]
-struct Shape {
-    start: usize,
-    cells: usize,
-    /// The number of cells up to the last one with text.
-    extent: usize,
-    /// The number of cells with text.
-    filled: usize,
-    is_comment: bool,
-}
 
 /// Returns the delimiter that a first line such as `sep=;` declares, and the length of that line.
-pub(super) fn declaration(text: &str) -> Option<(u8, usize)> {
+pub(in crate::inputs) fn declaration(text: &str) -> Option<(u8, usize)> {
     let line = text.split_inclusive('\n').next()?;
     let (name, rest) = line.trim_start_matches('"').split_at_checked("sep=".len())?;
     let (delimiter, rest) = rest.as_bytes().split_first()?;
@@ -38,7 +26,7 @@ pub(in crate::inputs) fn delimiter(text: &str) -> u8 {
         return delimiter;
     }
     let fit = |delimiter: &u8| {
-        let mut counts: Vec<usize> = shapes(text, 0, *delimiter).iter().map(|row| row.cells).collect();
+        let mut counts: Vec<usize> = sample(text, 0, *delimiter).1.iter().map(Vec::len).collect();
         counts.retain(|cells| *cells > 1);
         counts.sort_unstable();
         let equal = counts.chunk_by(usize::eq).map(<[usize]>::len).max();
@@ -48,53 +36,30 @@ pub(in crate::inputs) fn delimiter(text: &str) -> u8 {
     best.filter(|best| fit(best).is_some()).unwrap_or(b',')
 }
 
-/// Returns the start of the table itself. Comments and rows that are much narrower than the others are titles.
-pub(super) fn table_start(text: &str, start: usize, delimiter: u8) -> usize {
-    let rows = shapes(text, start, delimiter);
-    let mut extents: Vec<usize> = rows
-        .iter()
-        .map(|row| row.extent)
-        .filter(|extent| *extent > 1)
-        .collect();
-    extents.sort_unstable();
-    // A few rows with a delimiter in them do not give a single column a second one.
-    let width = extents
-        .get(extents.len() / 2)
-        .filter(|_| extents.len() * 4 >= rows.len());
-    let width = width.copied().unwrap_or(1);
-    let is_wide = |row: &Shape| {
-        let is_filled = row.filled * 2 > width || row.filled + 1 >= width;
-        row.extent >= width && is_filled && (!row.is_comment || row.cells == width)
-    };
-    let Some(wide) = rows.iter().position(is_wide) else {
-        return start;
-    };
-    // A header may lack a column that the rows have, such as their names.
-    let is_short_header =
-        wide == 1 && rows[0].extent > 2 && rows[0].extent + 1 == width && !rows[0].is_comment;
-    if is_short_header { start } else { rows[wide].start }
+/// Returns the start of the table itself, and the end of its header if that has two rows.
+pub(super) fn table_start(text: &str, start: usize, delimiter: u8) -> (usize, usize) {
+    let (starts, rows) = sample(text, start, delimiter);
+    let header = header::find(&rows);
+    let end = starts.get(header.end).filter(|_| header.len() > 1);
+    (*starts.get(header.start).unwrap_or(&start), *end.unwrap_or(&0))
 }
 
-fn shapes(text: &str, start: usize, delimiter: u8) -> Vec<Shape> {
-    let sample = &text[..text.floor_char_boundary(SAMPLE_BYTES)];
-    let (mut rows, mut row) = (Vec::new(), Shape::default());
-    for cell in Cells::new(sample, start, delimiter, Edges::default()) {
-        let content = sample[cell.content.0..cell.content.1].trim();
-        if row.cells == 0 {
-            row.start = cell.start;
-            row.is_comment = content.starts_with("# ");
-        }
-        row.cells += 1;
-        if !content.is_empty() {
-            row.extent = row.cells;
-            row.filled += 1;
-        }
+/// Returns the starts and the cells of the first rows that have text.
+fn sample(text: &str, start: usize, delimiter: u8) -> (Vec<usize>, Vec<Vec<String>>) {
+    let text = &text[..text.floor_char_boundary(SAMPLE_BYTES)];
+    let mut rows = Vec::new();
+    let mut row = (start, Vec::new());
+    for cell in Cells::new(text, start, delimiter, Edges::default()) {
+        row.1.push(text[cell.content.0..cell.content.1].trim().to_owned());
         if cell.ends_row {
-            rows.extend(Some(std::mem::take(&mut row)).filter(|row| row.extent > 0));
+            rows.extend(
+                Some(std::mem::replace(&mut row, (cell.end, Vec::new())))
+                    .filter(|(_, cells)| !cells.iter().all(String::is_empty)),
+            );
         }
         if rows.len() == SAMPLE_ROWS {
             break;
         }
     }
-    rows
+    rows.into_iter().unzip()
 }

@@ -84,3 +84,16 @@ fn stray_quotation_marks_stay_in_their_rows() {
         ],
     );
 }
+
+#[test]
+fn two_header_rows_are_joined() {
+    check_structure(
+        "a.csv",
+        "Order,,Sum,\nid,name,net,tax\n1,Jo,2,3\n",
+        &[
+            "Order |  | Sum",
+            "id | name | net | tax",
+            "{Order id | name | Sum net | tax} 1 | Jo | 2 | 3",
+        ],
+    );
+}

@@ -1,0 +1,142 @@
+//! The parts of a role that concern tables: the fields of its answer, and the columns that its prompt names.
+
+use std::sync::Arc;
+
+use anthill_contracts::job::bundle::{RoleSpec, TEXT, contract_of_fields};
+use serde_json::{Map, Value, json};
+
+use super::{Reader, line_of};
+use crate::contract::Contract;
+use crate::templates::SYSTEM_WORDS;
+
+impl Reader<'_> {
+    /// Gives a role the contract of its `fields`, and the columns of its prompt.
+    pub(super) fn fields(
+        &mut self,
+        name: &str,
+        role: &mut RoleSpec,
+        fields: &Map<String, Value>,
+        head: &str,
+    ) {
+        if !role.verbatim {
+            name_columns(role, fields);
+        }
+        if fields.is_empty() {
+            return;
+        }
+        let line = line_of(head, "fields") + 1;
+        let contract = contract_of_fields(name);
+        if role.output != TEXT
+            || role.answer.is_some()
+            || self.reading.bundle.contracts.contains_key(&contract)
+        {
+            return self.flaw(
+                line,
+                format!("`fields` excludes `output`, `answer` and a contract `{contract}`"),
+                "remove one of them",
+            );
+        }
+        match schema(fields, head) {
+            Ok(schema) => {
+                role.output.clone_from(&contract);
+                self.reading.bundle.contracts.insert(contract, schema);
+            }
+            Err(message) => self.flaw(
+                line,
+                message,
+                "use `string`, `number`, `integer`, `boolean`, a list of values, a sentence or a JSON Schema",
+            ),
+        }
+    }
+}
+
+/// Returns the schema of an answer. `required` has the fields in the order of the file, which a JSON object loses.
+fn schema(fields: &Map<String, Value>, head: &str) -> Result<Arc<Value>, String> {
+    let mut properties = Map::new();
+    for (name, form) in fields {
+        let schema = match form {
+            Value::String(kind) if ["string", "number", "integer", "boolean"].contains(&kind.as_str()) => {
+                json!({ "type": kind })
+            }
+            Value::String(sentence) if sentence.contains(' ') => {
+                json!({ "type": "string", "description": sentence })
+            }
+            Value::Array(values) if !values.is_empty() && values.iter().all(Value::is_string) => {
+                json!({ "type": "string", "enum": values })
+            }
+            Value::Array(values) if !values.is_empty() && values.iter().all(Value::is_number) => {
+                json!({ "type": "number", "enum": values })
+            }
+            Value::Array(_) => {
+                return Err(format!(
+                    "invalid field `{name}`: expected only numbers or only strings; put values such as \"yes\" and \"no\" in quotes"
+                ));
+            }
+            Value::Object(keys)
+                if ["type", "enum", "anyOf", "oneOf"]
+                    .iter()
+                    .any(|key| keys.contains_key(*key)) =>
+            {
+                form.clone()
+            }
+            _ => return Err(format!("invalid field `{name}`: {form} is not a type")),
+        };
+        properties.insert(name.clone(), schema);
+    }
+    let written = head
+        .split_once("fields:")
+        .map_or(head, |(_, rest)| rest)
+        .replace(['{', ','], " ")
+        .replace(['"', '\''], "");
+    let mut names: Vec<&String> = fields.keys().collect();
+    names.sort_by_key(|name| written.find(&format!(" {name}:")));
+    let schema = Arc::new(
+        json!({ "type": "object", "properties": properties, "required": names, "additionalProperties": false }),
+    );
+    Contract::new("fields", Arc::clone(&schema)).map(|_| schema)
+}
+
+/// Replaces each `{{ COLUMN }}` by the column's name. Cells are data, so they go in the user's message and never in the instructions.
+fn name_columns(role: &mut RoleSpec, fields: &Map<String, Value>) {
+    let text = std::mem::take(&mut role.system);
+    let statements = text
+        .split("{%")
+        .skip(1)
+        .filter_map(|rest| Some(rest.split_once("%}")?.0));
+    let variables: Vec<&str> = statements
+        .flat_map(|statement| statement.split([' ', ',', '=']))
+        .chain(SYSTEM_WORDS.iter().copied())
+        .chain(["loop"])
+        .collect();
+    let mut rest = text.as_str();
+    while let Some((before, (expression, after))) = rest
+        .split_once("{{")
+        .and_then(|(before, open)| Some((before, open.split_once("}}")?)))
+    {
+        let name = expression.trim();
+        let is_literal = || text[..text.len() - after.len()].matches("raw %}").count() % 2 == 1;
+        let is_variable = name
+            .split(['.', '[', ' '])
+            .next()
+            .is_some_and(|first| variables.contains(&first));
+        let quoted = name
+            .strip_prefix("row[")
+            .and_then(|name| name.strip_suffix(']'))
+            .map(|name| name.trim_matches(['"', '\'']));
+        let plain = name
+            .strip_prefix("row.")
+            .or((!fields.is_empty()).then_some(name))
+            .filter(|name| !name.contains(['|', '"', '{']));
+        match quoted.or(plain).filter(|_| !is_variable && !is_literal()) {
+            Some(column) => {
+                role.system.extend([before, "`", column, "`"]);
+                if role.columns.iter().all(|known| known != column) {
+                    role.columns.push(column.to_owned());
+                }
+            }
+            None => role.system.extend([before, "{{", expression, "}}"]),
+        }
+        rest = after;
+    }
+    role.system += rest;
+}

@@ -1,0 +1,103 @@
+//! The summary of a job over a table.
+
+use anthill_contracts::job::budget::Amount;
+use anthill_contracts::job::rows::{RowResult, StoredTable};
+use anthill_contracts::job::task::TaskStatus;
+use serde::Serialize;
+
+use crate::words::{self, count, counted};
+
+/// The numbers of a table's rows.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub struct RowsSummary {
+    in_file: u64,
+    rows: u64,
+    succeeded: u64,
+    failed: u64,
+    /// The rows with an expected value, and those that have it.
+    scored: u64,
+    correct: u64,
+    /// The cost of the whole file at the rate of a sample.
+    projected: Option<Amount>,
+}
+
+impl RowsSummary {
+    pub(crate) fn new(table: &StoredTable) -> Self {
+        Self {
+            in_file: table.rows_in_file,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn count(&mut self, rows: &[RowResult]) {
+        for row in rows {
+            self.rows += 1;
+            self.succeeded += u64::from(row.status == TaskStatus::Succeeded);
+            self.failed += u64::from(row.status == TaskStatus::Failed);
+            self.scored += u64::from(row.correct.is_some());
+            self.correct += u64::from(row.correct == Some(true));
+        }
+    }
+
+    /// Projects the cost of the rows that have ended, if they are a sample.
+    pub(crate) fn project(&mut self, cost: Amount) {
+        let ended = self.succeeded + self.failed;
+        self.projected = (self.rows < self.in_file && ended > 0).then(|| {
+            Amount::from_fn(|dimension| cost.of_models().get(dimension).saturating_mul(self.in_file) / ended)
+        });
+    }
+
+    pub(super) fn outcome(&self) -> String {
+        let states = [
+            (self.succeeded, "succeeded"),
+            (self.failed, "failed"),
+            (self.rows - self.succeeded - self.failed, "not run"),
+        ];
+        let states: Vec<_> = states
+            .into_iter()
+            .filter(|(rows, _)| *rows > 0)
+            .map(|(rows, state)| format!("{} {state}", count(rows)))
+            .collect();
+        format!("{}: {}", counted(self.rows, "row"), states.join(", "))
+    }
+
+    /// Returns the lines with the score and the projection.
+    pub(super) fn lines(&self) -> impl Iterator<Item = String> {
+        let score = (self.correct * 1000).checked_div(self.scored).map(|milli| {
+            format!(
+                "correct  {} of {} ({}.{}%)",
+                count(self.correct),
+                counted(self.scored, "row"),
+                milli / 10,
+                milli % 10
+            )
+        });
+        let projected = self.projected.map(|cost| {
+            format!(
+                "sample   all {} would cost about {}",
+                counted(self.in_file, "row"),
+                words::cost(&cost)
+            )
+        });
+        score.into_iter().chain(projected)
+    }
+}
+
+/// Returns how a table was read, so that a person can see a wrong guess.
+pub(super) fn description(table: &StoredTable) -> String {
+    let names: Vec<_> = table
+        .layout
+        .shown
+        .iter()
+        .map(|(name, _)| words::name(name))
+        .collect();
+    let titles = match table.layout.header.titles as u64 {
+        0 => String::new(),
+        titles => format!(" below {}", counted(titles, "title line")),
+    };
+    format!(
+        "{}{titles}; the agent gets {}",
+        counted(table.rows_in_file, "row"),
+        words::shortened(&names.join(", "), 200)
+    )
+}

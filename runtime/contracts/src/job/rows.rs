@@ -1,0 +1,276 @@
+//! Jobs that run a role on each row of a table.
+//!
+//! The table is stored with the job, whose plan is one map. Its items are the rows or, in a large table, batches of them, each of
+//! which is a child job with a map over its rows. The output is not stored: it is read from the table and the tasks.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use schemars::JsonSchema;
+use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
+use serde::de::{MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
+
+use crate::digest::Digest;
+use crate::id::{JobId, TaskId};
+use crate::job::budget::Amount;
+use crate::job::table::{Cell, TableFormat, TableHeader, TableRow};
+use crate::job::task::TaskStatus;
+use crate::job::trouble::FailedTask;
+
+/// The name of the plan's node.
+pub const ROWS_NODE: &str = "rows";
+
+/// A table whose rows are the job's work.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct RowsSpec {
+    /// A CSV, TSV, XLSX, JSON Lines or JSON file, or an upload with one.
+    pub path: PathBuf,
+    /// The role to run. Default: the bundle's one role with `fields`, its only role, or its lead.
+    pub role: Option<String>,
+    /// The column that identifies a row. Rows that write need one.
+    pub key: Option<String>,
+    /// The column of expected values, as `COLUMN` or `FIELD=COLUMN`. It is hidden from the agent, and scores the run.
+    pub expected: Option<String>,
+    /// The sheet of a workbook. Default: the one with the role's columns.
+    pub sheet: Option<String>,
+    /// Run only this many rows, spread evenly over the table.
+    pub sample: Option<u64>,
+    /// The format of the output. Default: the input's.
+    pub format: Option<TableFormat>,
+    /// Whether to run rows again whose result an earlier job has.
+    pub fresh: bool,
+    /// The table as it was read at submission, whatever a file says.
+    #[schemars(skip)]
+    pub table: Option<Arc<StoredTable>>,
+}
+
+impl RowsSpec {
+    /// Returns the message for rows that would call a tool that writes, and have no key.
+    pub fn needs_key(tool: &str) -> String {
+        format!(
+            "`{tool}` writes, so a second run must recognize each row: name the column that identifies it with `--key COLUMN`, or `rows.key` in the job"
+        )
+    }
+}
+
+/// The path of a table, or a table with its settings.
+#[derive(JsonSchema)]
+#[serde(untagged)]
+#[expect(dead_code, reason = "only its schema is used")]
+pub(super) enum RowsForm {
+    Path(PathBuf),
+    Settings(RowsSpec),
+}
+
+pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<Box<RowsSpec>>, D::Error> {
+    struct Forms;
+    impl<'de> Visitor<'de> for Forms {
+        type Value = Option<Box<RowsSpec>>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("a path, or a table such as `{path = \"tickets.csv\"}`")
+        }
+
+        fn visit_unit<E>(self) -> Result<Self::Value, E> {
+            Ok(None)
+        }
+
+        fn visit_str<E>(self, path: &str) -> Result<Self::Value, E> {
+            Ok(Some(Box::new(RowsSpec {
+                path: path.into(),
+                ..RowsSpec::default()
+            })))
+        }
+
+        fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Self::Value, A::Error> {
+            Box::deserialize(MapAccessDeserializer::new(map)).map(Some)
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, fields: A) -> Result<Self::Value, A::Error> {
+            Box::deserialize(SeqAccessDeserializer::new(fields)).map(Some)
+        }
+    }
+    deserializer.deserialize_any(Forms)
+}
+
+/// A job's table.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredTable {
+    /// Its columns.
+    pub layout: RowLayout,
+    /// The body of each batch, and its number of rows.
+    pub batches: Vec<(Digest, u64)>,
+    /// The number of rows in the file. A sample has fewer.
+    pub rows_in_file: u64,
+    /// The size of the cells that agents get.
+    pub shown_bytes: u64,
+    /// The hash of all that a result depends on besides its row and model; `None` if results are not reused.
+    pub context: Option<Digest>,
+    /// Where the rows run.
+    pub placement: RowPlacement,
+}
+
+impl StoredTable {
+    /// Returns the number of rows.
+    pub fn rows(&self) -> u64 {
+        self.batches.iter().map(|(_, rows)| rows).sum()
+    }
+}
+
+/// The place where a table's rows run.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RowPlacement {
+    /// In the job itself.
+    Own,
+    /// In one child job for each batch.
+    Children,
+    /// In the job itself, which is such a child.
+    Batch {
+        /// The earlier children for the batch. It has only the rows that succeeded in none of them.
+        earlier: Vec<JobId>,
+        /// The number of first rows whose failure pauses it; 0 if rows have succeeded elsewhere.
+        failures_max: usize,
+    },
+}
+
+/// The columns that a job reads and adds.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RowLayout {
+    /// The input's columns.
+    pub header: TableHeader,
+    /// The columns that the agent gets: the name that it knows, and the position.
+    pub shown: Vec<(String, usize)>,
+    /// The position of the key column.
+    pub key: Option<usize>,
+    /// The position of the scored field, and that of the column with its expected values.
+    pub expected: Option<(usize, usize)>,
+    /// The fields of an answer.
+    pub fields: Vec<OutputField>,
+}
+
+/// A part of an answer that becomes a column.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct OutputField {
+    /// Its key; null for the whole answer.
+    pub key: Option<String>,
+    /// Its allowed values, if they are listed.
+    pub choices: Vec<String>,
+}
+
+impl OutputField {
+    /// Returns its name.
+    pub fn name(&self) -> &str {
+        self.key.as_deref().unwrap_or("output")
+    }
+}
+
+impl RowLayout {
+    /// Returns the label of a row's task: its key, or its number.
+    pub fn label(&self, row: &TableRow) -> String {
+        self.key.map_or_else(
+            || format!("row {}", row.0),
+            |key| row.cell(key).text().trim().to_owned(),
+        )
+    }
+
+    /// Returns the names of the output's columns. A new one whose name is taken gets a prefix.
+    pub fn names(&self) -> Vec<String> {
+        let mut names: Vec<String> = self
+            .header
+            .columns
+            .iter()
+            .map(|column| column.name.clone())
+            .collect();
+        for name in self
+            .fields
+            .iter()
+            .map(OutputField::name)
+            .chain(self.expected.map(|_| "correct"))
+            .chain(["status", "error"])
+        {
+            let mut name = name.to_owned();
+            while names.iter().any(|taken| taken.eq_ignore_ascii_case(&name)) {
+                name.insert_str(0, "anthill_");
+            }
+            names.push(name);
+        }
+        names
+    }
+
+    /// Returns the cells of a result, in the order of [`Self::names`].
+    pub fn cells(&self, row: RowResult) -> Vec<Cell> {
+        let correct = self.expected.map(|_| serde_json::Value::from(row.correct).into());
+        let end = [
+            Cell::Text(row.status.to_string()),
+            serde_json::Value::from(row.error).into(),
+        ];
+        row.cells
+            .into_iter()
+            .chain(row.output)
+            .chain(correct)
+            .chain(end)
+            .collect()
+    }
+}
+
+/// The results of one batch.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct BatchResults {
+    /// The columns.
+    pub layout: RowLayout,
+    /// The format of the job's output.
+    pub format: TableFormat,
+    /// The rows, in order.
+    pub rows: Vec<RowResult>,
+    /// The number of the next batch, if there is one.
+    pub next: Option<usize>,
+}
+
+/// A row with its result so far.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct RowResult {
+    /// Its key, or `row N`.
+    pub label: String,
+    /// A cell for each input column.
+    pub cells: Vec<Cell>,
+    /// A cell for each field.
+    pub output: Vec<Cell>,
+    /// The state of its task.
+    pub status: TaskStatus,
+    /// The cause of its failure.
+    pub error: Option<String>,
+    /// Whether it has the expected value; null if it has not ended, or nothing is expected.
+    pub correct: Option<bool>,
+    /// The job and task that did the work: a child job, or an earlier job if it was reused.
+    pub task: Option<(JobId, TaskId)>,
+}
+
+/// The progress of a child job's rows, as its parent records it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BatchProgress {
+    /// Its rows by state.
+    pub counts: RowCounts,
+    /// The cost that reuse has saved.
+    pub saved: Amount,
+    /// The number and the sum of its scores: with lessons, in the control group, and without knowledge.
+    pub scores: [(u64, u64); 3],
+    /// The first rows that failed.
+    pub failures: Vec<FailedTask>,
+}
+
+/// Numbers of rows that have ended.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RowCounts {
+    /// Those that have succeeded.
+    pub succeeded: u64,
+    /// Those of them that were reused.
+    pub reused: u64,
+    /// Those that have failed.
+    pub failed: u64,
+}

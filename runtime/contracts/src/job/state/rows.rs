@@ -1,0 +1,132 @@
+//! The progress of a job over the rows of a table.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::JobState;
+use crate::id::{ModelName, TaskId};
+use crate::job::child::{Child, ChildPhase};
+use crate::job::rows::{BatchProgress, RowCounts, RowPlacement, StoredTable};
+use crate::job::spec::JobSpec;
+use crate::job::task::TaskStatus;
+use crate::job::trouble::{FailedTask, Trouble};
+use crate::knowledge::signal::EvidenceClass;
+
+/// The retries of a table's rows, and the rows of its child jobs.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RowsState {
+    /// The number of times that failed rows were retried.
+    pub retries: u32,
+    /// The specification as it was submitted, if a retry has changed its model.
+    pub submitted: Option<Arc<JobSpec>>,
+    of_children: RowCounts,
+}
+
+impl JobState {
+    /// Returns the table whose rows the job works on.
+    pub fn table(&self) -> Option<&Arc<StoredTable>> {
+        self.spec.as_ref()?.table()
+    }
+
+    /// Whether its rows run in child jobs.
+    pub fn has_batches(&self) -> bool {
+        self.table()
+            .is_some_and(|table| table.placement == RowPlacement::Children)
+    }
+
+    /// Returns the numbers of its rows that have ended.
+    pub fn row_counts(&self) -> RowCounts {
+        match self.nodes.first().filter(|_| !self.has_batches()) {
+            None => self.rows.of_children,
+            Some(node) => RowCounts {
+                succeeded: node.succeeded as u64,
+                reused: node.reused as u64,
+                // The node also counts the tasks that a job's end has cancelled.
+                failed: if self.has_ended {
+                    self.failed_rows().count()
+                } else {
+                    node.failed
+                } as u64,
+            },
+        }
+    }
+
+    /// Returns its failed rows in order; of a child job, only the first ones.
+    pub fn failed_rows(&self) -> impl Iterator<Item = FailedTask> {
+        self.nodes
+            .iter()
+            .take(1)
+            .flat_map(|node| &node.tasks)
+            .flat_map(|task_id| {
+                let task = &self.tasks[task_id];
+                match self
+                    .children
+                    .of
+                    .get(task_id)
+                    .and_then(|child| child.usage.rows.as_ref())
+                {
+                    Some(progress) => progress.failures.clone(),
+                    None if task.status != TaskStatus::Failed => Vec::new(),
+                    None => vec![FailedTask {
+                        task_id: *task_id,
+                        node: crate::job::rows::ROWS_NODE.to_owned(),
+                        item: task.item.as_ref().map(|item| item.name().to_owned()),
+                        message: Trouble::message(task.detail.as_deref().unwrap_or_default()),
+                    }],
+                }
+            })
+    }
+
+    /// Returns the progress that a child job reports to its parent.
+    pub fn batch_progress(&self) -> BatchProgress {
+        let score = self.scores.of_job().cloned().unwrap_or_default();
+        let counts = self.row_counts();
+        BatchProgress {
+            counts,
+            saved: self.saved,
+            scores: [score.with, score.control, score.unaided].map(|sum| (sum.tasks, sum.sum_milli)),
+            failures: self
+                .failed_rows()
+                .take(if counts.failed > 0 { Trouble::NAMED_MAX } else { 0 })
+                .collect(),
+        }
+    }
+
+    pub(super) fn retry_rows(&mut self, model: Option<&ModelName>) {
+        self.retry_due = false;
+        self.rows.retries += 1;
+        if let Some((spec, model)) = self.spec.as_mut().zip(model) {
+            self.rows.submitted.get_or_insert_with(|| Arc::clone(spec));
+            Arc::make_mut(spec).use_only(model.clone());
+        }
+    }
+
+    /// Adds a child's new progress. The next child for a batch takes over the failed rows of the last one.
+    pub(super) fn count_batch(&mut self, task_id: TaskId, child: &Child) {
+        let progress = |child: Option<&Child>| {
+            child
+                .and_then(|child| child.usage.rows.clone())
+                .unwrap_or_default()
+        };
+        let last = self.children.of.get(&task_id).map(|last| &**last);
+        let before = progress(last.filter(|last| last.job_id == child.job_id));
+        let now = progress(Some(child));
+        let counts = &mut self.rows.of_children;
+        counts.succeeded = counts.succeeded + now.counts.succeeded - before.counts.succeeded;
+        counts.reused = counts.reused + now.counts.reused - before.counts.reused;
+        counts.failed = counts.failed + now.counts.failed - progress(last).counts.failed;
+        self.reused = usize::try_from(counts.reused).unwrap_or(usize::MAX);
+        self.saved = self.saved.plus(now.saved).minus(before.saved);
+        if child.phase == ChildPhase::Ended {
+            let score = self.scores.sum_of(EvidenceClass::Verifier);
+            for (sum, (tasks, sum_milli)) in [&mut score.with, &mut score.control, &mut score.unaided]
+                .into_iter()
+                .zip(now.scores)
+            {
+                sum.tasks += tasks;
+                sum.sum_milli += sum_milli;
+            }
+        }
+    }
+}

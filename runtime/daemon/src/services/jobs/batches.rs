@@ -1,0 +1,146 @@
+//! Joins a batch of a table's rows with the tasks that worked on them.
+
+use std::collections::HashMap;
+
+use anthill_contracts::codes;
+use anthill_contracts::digest::{Blob, Digest};
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::JobId;
+use anthill_contracts::job::event::Frame;
+use anthill_contracts::job::rows::{
+    BatchResults, OutputField, RowLayout, RowPlacement, RowResult, StoredTable,
+};
+use anthill_contracts::job::table::{Cell, TableRow, invalid};
+use anthill_contracts::job::task::TaskStatus;
+use anthill_contracts::ports::store::{ALL_ROWS, TaskRow};
+use serde_json::Value;
+
+use super::wall::{VisibleJob, Wall};
+
+pub(super) async fn results(wall: &Wall, job_id: JobId, batch: usize) -> Result<BatchResults, UserError> {
+    let job = wall.pass(job_id).await?;
+    let first = job.frames(1, 1).await?;
+    let spec = first.first().and_then(Frame::spec).filter(|_| !job_id.is_child());
+    let (rows, table) = spec
+        .and_then(|spec| spec.rows.as_ref().zip(spec.table()))
+        .ok_or_else(|| invalid(format!("{job_id} was not submitted with `rows`")))?;
+    let (body, _) = table
+        .batches
+        .get(batch)
+        .ok_or_else(|| invalid(format!("{job_id} has no batch {batch}")))?;
+    let layout = table.layout.clone();
+    let mut tasks = HashMap::new();
+    let mut outputs: HashMap<Digest, Vec<Cell>> = HashMap::new();
+    for (job_id, task) in tasks_of(wall, &job, table, batch).await? {
+        if let Some(digest) = task.output.filter(|digest| !outputs.contains_key(digest)) {
+            outputs.insert(digest, cells_of(&job.own_body(digest).await?, &layout.fields));
+        }
+        tasks.insert(task.label.clone(), (job_id, task));
+    }
+    let results = TableRow::all_in(&job.own_body(*body).await?)?
+        .into_iter()
+        .map(|row| {
+            let task = tasks.get(&Some(layout.label(&row)));
+            result(
+                &layout,
+                row,
+                task,
+                task.and_then(|(_, task)| outputs.get(&task.output?).cloned()),
+            )
+        });
+    Ok(BatchResults {
+        rows: results.collect(),
+        format: rows.format.unwrap_or(layout.header.format),
+        next: Some(batch + 1).filter(|next| *next < table.batches.len()),
+        layout,
+    })
+}
+
+/// Returns the tasks of a batch with their jobs. A row's latest task comes last.
+async fn tasks_of(
+    wall: &Wall,
+    job: &VisibleJob,
+    table: &StoredTable,
+    batch: usize,
+) -> Result<Vec<(JobId, TaskRow)>, UserError> {
+    if table.placement == RowPlacement::Own {
+        let start: u64 = table.batches[..batch].iter().map(|(_, rows)| rows).sum();
+        let tasks = job.tasks_at(start..start + table.batches[batch].1).await?;
+        return Ok(tasks.into_iter().map(|task| (job.id(), task)).collect());
+    }
+    let mut tasks = Vec::new();
+    let Some(TaskRow {
+        task_id,
+        child: Some(last),
+        attempt,
+        ..
+    }) = job.tasks_at(batch as u64..batch as u64 + 1).await?.pop()
+    else {
+        return Ok(tasks);
+    };
+    for child in (0..=attempt).map(|times| JobId::child(task_id, times)) {
+        match wall.pass(child).await {
+            Ok(job) => tasks.extend(
+                job.tasks_at(ALL_ROWS)
+                    .await?
+                    .into_iter()
+                    .map(|task| (child, task)),
+            ),
+            // It is about to be created.
+            Err(problem) if problem.code == &codes::JOB_NOT_FOUND => {}
+            Err(problem) => return Err(problem),
+        }
+        if child == last.job_id {
+            break;
+        }
+    }
+    Ok(tasks)
+}
+
+fn cells_of(output: &Blob, fields: &[OutputField]) -> Vec<Cell> {
+    let text = String::from_utf8_lossy(output.bytes());
+    let value: Value = serde_json::from_str(&text).unwrap_or_default();
+    fields
+        .iter()
+        .map(|field| match &field.key {
+            Some(key) => value[key].clone().into(),
+            None if value.is_object() || value.is_array() => Cell::Json {
+                json: text.trim().to_owned(),
+            },
+            None => Cell::Text(text.trim().to_owned()),
+        })
+        .collect()
+}
+
+fn result(
+    layout: &RowLayout,
+    mut row: TableRow,
+    task: Option<&(JobId, TaskRow)>,
+    output: Option<Vec<Cell>>,
+) -> RowResult {
+    let status = task
+        .map(|(_, task)| task.status)
+        .filter(|status| status.is_terminal())
+        .unwrap_or(TaskStatus::Pending);
+    let output = output.unwrap_or_else(|| vec![Value::Null.into(); layout.fields.len()]);
+    let expected = layout.expected.filter(|(_, column)| {
+        matches!(status, TaskStatus::Succeeded | TaskStatus::Failed)
+            && !row.cell(*column).text().trim().is_empty()
+    });
+    row.1.resize(layout.header.columns.len(), Cell::Missing);
+    RowResult {
+        label: layout.label(&row),
+        correct: expected.map(|(field, column)| output[field].agrees_with(row.cell(column))),
+        error: task
+            .filter(|_| status == TaskStatus::Failed)
+            .and_then(|(_, task)| task.detail.clone().or_else(|| Some(task.reason?.to_string()))),
+        task: task.map(|(job_id, task)| {
+            task.reused
+                .as_ref()
+                .map_or((*job_id, task.task_id), |reuse| (reuse.job_id, reuse.task_id))
+        }),
+        cells: row.1,
+        output,
+        status,
+    }
+}

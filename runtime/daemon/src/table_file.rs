@@ -1,0 +1,37 @@
+//! The output file of a job over a table.
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::JobId;
+use anthill_contracts::job::rows::BatchResults;
+use anthill_contracts::job::table::TableFormat;
+use anthill_contracts::ports::colony::JobReads;
+use anthill_formats::TableWriter;
+
+pub use anthill_formats::unescaped;
+
+/// Returns a job's rows with their results so far, by default in the job's format. `visit` gets each batch first.
+pub async fn write(
+    jobs: &dyn JobReads,
+    job_id: JobId,
+    format: Option<TableFormat>,
+    mut visit: impl FnMut(&mut BatchResults) + Send,
+) -> Result<Vec<u8>, UserError> {
+    let mut batch = jobs.batch(job_id, 0).await?;
+    let mut writer = TableWriter::new(
+        format.unwrap_or(batch.format),
+        &batch.layout.header,
+        batch.layout.names(),
+    )?;
+    loop {
+        visit(&mut batch);
+        for row in batch.rows {
+            writer.push(&batch.layout.cells(row))?;
+        }
+        let Some(next) = batch.next else { break };
+        batch = jobs.batch(job_id, next).await?;
+    }
+    tokio::task::spawn_blocking(|| writer.finish())
+        .await
+        .map_err(|error| UserError::new(&codes::DEFECT, error))?
+}

@@ -1,0 +1,141 @@
+//! Reads the cells of an XLSX workbook as they are, for a job over its rows.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Cursor;
+
+use anthill_contracts::job::table::Cell;
+use anthill_contracts::ports::extractor::{Extracted, Location, Part};
+use calamine::{Data, ExcelDateTime, Reader as _, SheetType, SheetVisible, Xlsx};
+
+use super::package::Package;
+use super::{number, workbook};
+use crate::limits::{Budget, Result, UNPACKED_BYTES_MAX, damaged, unpacked_max};
+
+/// The number of days from the date system of 1900 to that of 1904.
+const DAYS_TO_1904: f64 = 1462.0;
+
+pub(crate) fn read_cells(_: &str, bytes: &[u8]) -> Result<Extracted> {
+    let has_merges = workbook::verify(&mut Package::open(
+        bytes,
+        &mut Budget::new(unpacked_max(bytes.len())),
+    )?)?;
+    let mut workbook = Xlsx::new(Cursor::new(bytes)).map_err(damaged)?;
+    let mut budget = Budget::new(UNPACKED_BYTES_MAX);
+    let mut extracted = Extracted {
+        text: String::new(),
+        locations: Vec::new(),
+    };
+    let mut sheets = workbook.sheets_metadata().to_vec();
+    sheets.retain(|sheet| sheet.visible == SheetVisible::Visible && sheet.typ == SheetType::WorkSheet);
+    for sheet in sheets {
+        let mut cells = cells_of(&mut workbook, &sheet.name)?;
+        let rows: BTreeSet<u32> = cells.keys().map(|(row, _)| *row).collect();
+        let columns: BTreeSet<u32> = cells.keys().map(|(_, column)| *column).collect();
+        let merges = has_merges
+            .then(|| workbook.merge_cells_by_sheet_name(&sheet.name).ok())
+            .flatten();
+        // Each row must be complete by itself.
+        for merge in merges
+            .into_iter()
+            .flatten()
+            .filter(|merge| merge.start.0 < merge.end.0)
+        {
+            if let Some(cell) = cells.get(&merge.start).cloned() {
+                cells.extend(
+                    rows.range(merge.start.0..=merge.end.0)
+                        .map(|row| ((*row, merge.start.1), cell.clone())),
+                );
+            }
+        }
+        extracted.locations.push(Location {
+            start: extracted.text.len() as u64,
+            part: Part::Named(sheet.name),
+        });
+        for row in rows {
+            let row: Vec<Cell> = columns
+                .iter()
+                .map(|column| cells.remove(&(row, *column)).unwrap_or(Cell::Text(String::new())))
+                .collect();
+            let line = serde_json::to_string(&row).map_err(damaged)?;
+            budget.spend(line.len())?;
+            extracted.text.extend([&line, "\n"]);
+        }
+    }
+    Ok(extracted)
+}
+
+fn cells_of(workbook: &mut Xlsx<Cursor<&[u8]>>, sheet: &str) -> Result<BTreeMap<(u32, u32), Cell>> {
+    let mut cells = BTreeMap::new();
+    let mut formulas = workbook.worksheet_cells_reader(sheet).map_err(damaged)?;
+    while let Some(formula) = formulas.next_formula().map_err(damaged)? {
+        cells.extend((!formula.get_value().is_empty()).then(|| (formula.get_position(), Cell::Missing)));
+    }
+    drop(formulas);
+    let mut values = workbook.worksheet_cells_reader(sheet).map_err(damaged)?;
+    while let Some((value, style)) = values.next_cell_with_style_id().map_err(damaged)? {
+        let format = values
+            .styles()
+            .get(style)
+            .and_then(|style| style.number_format.as_ref());
+        let format = format.map_or("General", |format| &format.format_code);
+        let numeric = |text, number: f64| Cell::Number {
+            text,
+            number: number.to_string(),
+            format: format.to_owned(),
+        };
+        let cell = match value.get_value().clone().into() {
+            Data::Empty => continue,
+            Data::Float(number) => numeric(displayed(number, format), number),
+            Data::DateTime(date) => numeric(number::date(date), days(date)),
+            Data::Bool(truth) => Cell::Json {
+                json: truth.to_string(),
+            },
+            data => Cell::Text(data.to_string()),
+        };
+        cells.insert(value.get_position(), cell);
+    }
+    Ok(cells)
+}
+
+/// Returns a date's number in the date system of 1900.
+fn days(date: ExcelDateTime) -> f64 {
+    let days = date.as_f64();
+    let usual = ExcelDateTime::new(days, calamine::ExcelDateTimeType::DateTime, false);
+    if date.is_duration() || days < 1.0 || usual == date {
+        days
+    } else {
+        days + DAYS_TO_1904
+    }
+}
+
+/// Returns a number as its format shows it, unless that rounds it.
+fn displayed(value: f64, format: &str) -> String {
+    let digits = |text: &str| text.replace(|letter: char| !letter.is_ascii_digit(), "");
+    let exact = number::general(value);
+    // Postal codes and phone numbers, such as `00000\-0000`.
+    let mask = format.replace(['\\', '"'], "");
+    let places = mask.matches('0').count();
+    if mask.chars().all(|letter| "0- ()".contains(letter)) && digits(&exact) == exact && exact.len() <= places
+    {
+        let mut padded = std::iter::repeat_n('0', places - exact.len()).chain(exact.chars());
+        return mask
+            .chars()
+            .filter_map(|letter| {
+                if letter == '0' {
+                    padded.next()
+                } else {
+                    Some(letter)
+                }
+            })
+            .collect();
+    }
+    let shown = number::formatted(value, format);
+    if digits(&shown).contains(digits(&exact).trim_matches('0')) {
+        shown
+    } else {
+        exact
+    }
+}
+
+#[cfg(test)]
+mod tests;

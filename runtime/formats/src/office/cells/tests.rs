@@ -1,0 +1,46 @@
+//! The cells of a workbook keep their digits.
+
+use rust_xlsxwriter::{Format, Workbook, XlsxError};
+
+use super::*;
+
+#[test]
+fn numbers_are_shown_as_formatted_but_never_rounded_and_merged_cells_fill_their_rows() -> Result<(), XlsxError>
+{
+    let mut workbook = Workbook::new();
+    let sheet = workbook.add_worksheet();
+    let cases = [
+        (123.0, "00000", "00123"),
+        (12_345.0, "000\\-000", "012-345"),
+        (0.125, "0.00", "0.125"),
+        (0.5, "0%", "50%"),
+        (45_000.0, "dd.mm.yy", "2023-03-15"),
+    ];
+    sheet.merge_range(0, 0, 4, 0, " a\n b", &Format::new())?;
+    for (row, (number, format, _)) in (0..).zip(cases) {
+        sheet.write_number_with_format(row, 1, number, &Format::new().set_num_format(format))?;
+    }
+    workbook
+        .add_worksheet()
+        .set_hidden(true)
+        .write_string(0, 0, "hidden")?;
+    let text = read_cells("", &workbook.save_to_buffer()?)
+        .expect("it is read")
+        .text;
+    let rows: Vec<Vec<Cell>> = text
+        .lines()
+        .map(|line| serde_json::from_str(line).expect("cells"))
+        .collect();
+    let expected = cases.map(|(number, format, text)| {
+        vec![
+            Cell::Text(" a\n b".into()),
+            Cell::Number {
+                text: text.into(),
+                number: number.to_string(),
+                format: format.into(),
+            },
+        ]
+    });
+    assert_eq!(rows, expected);
+    Ok(())
+}

@@ -1,0 +1,161 @@
+//! Writes a table as CSV, TSV, XLSX or JSON Lines. Text stays text in a spreadsheet.
+
+use std::error::Error;
+
+use anthill_contracts::fault::UserError;
+use anthill_contracts::job::table::{Cell, TableFormat, TableHeader, invalid};
+use rust_xlsxwriter::{Format, Workbook};
+
+/// The number of digits that a spreadsheet keeps.
+const DIGITS_MAX: usize = 15;
+
+/// A file that is being written.
+pub struct TableWriter {
+    file: TableFile,
+    format: TableFormat,
+    names: Vec<String>,
+    rows: u32,
+}
+
+enum TableFile {
+    Separated(Box<csv::Writer<Vec<u8>>>),
+    Workbook(Box<Workbook>),
+    Lines(Vec<u8>),
+}
+
+impl TableWriter {
+    /// Starts a file with these columns, in the dialect of the file that had `header`.
+    pub fn new(format: TableFormat, header: &TableHeader, names: Vec<String>) -> Result<Self, UserError> {
+        let separated = |separator| {
+            let mark = if header.needs_mark { "\u{feff}" } else { "" };
+            TableFile::Separated(Box::new(
+                csv::WriterBuilder::new()
+                    .delimiter(separator)
+                    .from_writer(mark.into()),
+            ))
+        };
+        let file = match format {
+            TableFormat::Csv => separated(header.separator.unwrap_or(b',')),
+            TableFormat::Tsv => separated(b'\t'),
+            TableFormat::Jsonl => TableFile::Lines(Vec::new()),
+            TableFormat::Xlsx => {
+                let mut workbook = Workbook::new();
+                // This mode needs a temporary file.
+                if workbook.add_worksheet_with_constant_memory().is_err() {
+                    workbook.add_worksheet();
+                }
+                TableFile::Workbook(Box::new(workbook))
+            }
+        };
+        let first: Vec<Cell> = names.iter().cloned().map(Cell::Text).collect();
+        let mut writer = Self {
+            file,
+            format,
+            names,
+            rows: 0,
+        };
+        if format != TableFormat::Jsonl {
+            writer.push(&first)?;
+        }
+        Ok(writer)
+    }
+
+    /// Adds a row.
+    pub fn push(&mut self, cells: &[Cell]) -> Result<(), UserError> {
+        self.write(cells).map_err(|error| {
+            invalid(format!(
+                "row {} needs another format than {}: {error}",
+                self.rows,
+                self.format.as_str()
+            ))
+        })?;
+        self.rows += 1;
+        Ok(())
+    }
+
+    fn write(&mut self, cells: &[Cell]) -> Result<(), Box<dyn Error>> {
+        match &mut self.file {
+            TableFile::Separated(file) => file.write_record(
+                cells
+                    .iter()
+                    .map(|cell| [if is_formula(cell.text()) { "'" } else { "" }, cell.text()].concat()),
+            )?,
+            TableFile::Lines(file) => {
+                let present = self
+                    .names
+                    .iter()
+                    .zip(cells)
+                    .filter(|(_, cell)| **cell != Cell::Missing);
+                for (position, (name, cell)) in present.enumerate() {
+                    file.push(if position == 0 { b'{' } else { b',' });
+                    serde_json::to_writer(&mut *file, name)?;
+                    file.push(b':');
+                    match cell {
+                        Cell::Json { json } => {
+                            file.extend(json.bytes().filter(|byte| !matches!(byte, b'\r' | b'\n')));
+                        }
+                        Cell::Number { text, number, .. } if text == number => file.extend(number.bytes()),
+                        _ => serde_json::to_writer(&mut *file, cell.text())?,
+                    }
+                }
+                file.extend(b"}\n");
+            }
+            TableFile::Workbook(workbook) => {
+                let sheet = workbook.worksheet_from_index(0)?;
+                for (column, cell) in (0..).zip(cells) {
+                    match cell {
+                        Cell::Number { number, format, .. } => sheet.write_number_with_format(
+                            self.rows,
+                            column,
+                            number.parse::<f64>()?,
+                            &Format::new().set_num_format(format),
+                        ),
+                        Cell::Json { json } if let Ok(truth) = json.parse() => {
+                            sheet.write_boolean(self.rows, column, truth)
+                        }
+                        Cell::Json { json }
+                            if let Ok(number) = json.parse::<f64>()
+                                && (json.len() <= DIGITS_MAX || number.fract() != 0.0) =>
+                        {
+                            sheet.write_number(self.rows, column, number)
+                        }
+                        _ => sheet.write_string(self.rows, column, cell.text()),
+                    }?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the file's bytes. The same rows give the same bytes.
+    pub fn finish(self) -> Result<Vec<u8>, UserError> {
+        match self.file {
+            TableFile::Separated(file) => file.into_inner().map_err(invalid),
+            TableFile::Lines(file) => Ok(file),
+            TableFile::Workbook(mut workbook) => {
+                let created = rust_xlsxwriter::ExcelDateTime::from_ymd(2000, 1, 1).map_err(invalid)?;
+                workbook
+                    .set_properties(&rust_xlsxwriter::DocProperties::new().set_creation_datetime(&created));
+                workbook.save_to_buffer().map_err(invalid)
+            }
+        }
+    }
+}
+
+/// Whether a spreadsheet would evaluate a cell of a CSV file. A signed number is no formula.
+fn is_formula(text: &str) -> bool {
+    let text = text.trim_start();
+    let is_number = || {
+        text.len() == 1
+            || text.ends_with(|letter: char| letter.is_ascii_digit())
+                && text.replace([',', '.'], "").parse::<f64>().is_ok()
+    };
+    text.starts_with(['=', '@']) || text.starts_with(['+', '-']) && !is_number()
+}
+
+/// Returns a cell's text without the apostrophe that keeps it from being a formula.
+pub fn unescaped(text: &str) -> &str {
+    text.strip_prefix('\'')
+        .filter(|rest| is_formula(rest))
+        .unwrap_or(text)
+}

@@ -1,0 +1,144 @@
+//! Tables as people save them.
+
+use super::*;
+
+/// Returns the header and the rows with `|` between cells and `/` between rows, or the error.
+fn read(name: &str, bytes: impl Into<Vec<u8>>, wanted: &str) -> String {
+    let request = TableRequest {
+        columns: wanted.split_terminator('+').map(str::to_owned).collect(),
+        sheet: None,
+    };
+    let (header, batches) = match of_text(name, bytes.into(), &request) {
+        Ok(table) => table,
+        Err(error) => return error.message,
+    };
+    let names: Vec<_> = header.columns.iter().map(|column| column.name.as_str()).collect();
+    let rows = batches
+        .finish()
+        .into_iter()
+        .flat_map(|batch| TableRow::all_in(&batch).expect("rows"));
+    let rows = rows.map(|row| {
+        (0..names.len())
+            .map(|column| row.cell(column).text())
+            .collect::<Vec<_>>()
+            .join("|")
+    });
+    [names.join("|")]
+        .into_iter()
+        .chain(rows)
+        .collect::<Vec<_>>()
+        .join("/")
+}
+
+#[test]
+fn the_form_of_a_file_does_not_change_its_cells() {
+    let expected = "id|text/007|Grüße,  \"Jo\"\nbye /8|";
+    let plain = "id,text\n007,\"Grüße,  \"\"Jo\"\"\nbye \"\n8,\n";
+    let with = |separator: &str| {
+        plain
+            .replace(", ", "§")
+            .replace(',', separator)
+            .replace('§', ", ")
+    };
+    let utf16: Vec<u8> = format!("\u{feff}{}", with("\t"))
+        .encode_utf16()
+        .flat_map(u16::to_le_bytes)
+        .collect();
+    let latin: Vec<u8> = plain
+        .chars()
+        .map(|letter| u8::try_from(letter).expect("Latin-1"))
+        .collect();
+    let texts = [
+        with(";"),
+        with("|"),
+        format!("sep=^\n{}", with("^")),
+        format!("\u{feff}Tickets of May\r\n\r\n{plain},\n\n"),
+    ];
+    for file in texts.map(String::into_bytes).into_iter().chain([utf16, latin]) {
+        for wanted in ["", "Text"] {
+            assert_eq!(read("a.csv", file.clone(), wanted), expected);
+        }
+    }
+    let first = r#"{"id": "007", "text": "Grüße,  \"Jo\"\nbye "}"#;
+    assert_eq!(read("a.json", format!("[{first},\n{{\"id\": 8}}]"), ""), expected);
+    assert_eq!(
+        read("a.jsonl", format!("{first}\r\n\r\n{{\"id\": 8}}"), ""),
+        expected
+    );
+}
+
+#[test]
+fn the_header_is_found_and_no_row_is_lost() {
+    for (file, wanted, expected) in [
+        (
+            "Order,,Payment,\nnumber,name,net,tax\n1,Jo,2,3",
+            "Payment tax",
+            "number|name|net|tax/1|Jo|2|3",
+        ),
+        (
+            "ID,From,,To,\n,city,zip,city,zip\n1,A,2,B,3",
+            "",
+            "ID|From city|From zip|To city|To zip/1|A|2|B|3",
+        ),
+        (
+            ",name,city\n0,Jo,Rome\n1,Al,Oslo",
+            "",
+            "column 1|name|city/0|Jo|Rome/1|Al|Oslo",
+        ),
+        (
+            "name,,city\nJo,x,Rome\nAl,y,Oslo",
+            "name",
+            "name|column 2|city/Jo|x|Rome/Al|y|Oslo",
+        ),
+        ("text\nHello, you\nWell, no", "text", "text/Hello, you/Well, no"),
+        (
+            "id\ttext\n1\t\"Hi\" she said\n2\t\"open",
+            "text",
+            "id|text/1|\"Hi\" she said/2|\"open",
+        ),
+        ("a,b,\r1,2,\r3\r", "a", "a|b/1|2/3|"),
+        ("a,b\n1,\"x\\\"\",y\"", "a", "a|b/1|x\\\",y"),
+    ] {
+        assert_eq!(read("a.csv", file, wanted), expected);
+    }
+}
+
+#[test]
+fn a_file_that_could_be_misread_is_rejected_with_the_cause() {
+    for (name, file, wanted, cause) in [
+        (
+            "a.csv",
+            "id,text\n1,a",
+            "txet",
+            "no column `txet`; its columns are `id`, `text`",
+        ),
+        (
+            "a.csv",
+            "id,text\n1,a\n2,b,c\n3,d",
+            "text",
+            "row 2 (`2`) has 3 cells",
+        ),
+        (
+            "a.csv",
+            "id,text\n1,\"a\n2,b\n3,\"c\"",
+            "text",
+            "line 2 has an unbalanced",
+        ),
+        ("a.csv", "text,text\na,b", "text", "several columns"),
+        ("a.csv", "1,Jo\n2,Al", "", "looks like data"),
+        ("a.csv", "", "", "no rows"),
+        ("a.json", "{\"rows\": []}", "", "one JSON object"),
+        ("a.jsonl", "{}\n{", "", "line 2"),
+        ("a.json", "[{}, 1]", "", "row 2"),
+        (
+            "a.csv",
+            &format!("a\n{}", "x".repeat(1 << 20)),
+            "a",
+            "row 1 exceeds",
+        ),
+        ("a.csv", &"a,".repeat(COLUMNS_MAX), "", "columns"),
+    ] {
+        let error = read(name, file, wanted);
+        assert!(error.contains(cause), "{error:.200}");
+    }
+}

@@ -1,0 +1,68 @@
+//! The child jobs of a table: how many run at once, and what each is given.
+
+use std::sync::Arc;
+
+use anthill_contracts::id::{JobId, TaskId};
+use anthill_contracts::job::rows::RowPlacement;
+use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::state::JobState;
+
+/// The fewest agents that are worth a child of their own, and the most children at once.
+const AGENTS_PER_CHILD: u32 = 8;
+const CHILDREN_MAX: u32 = 16;
+
+/// The number of first rows whose failure pauses a job. Each retry multiplies it, so that a table with a bad start can finish.
+const FAILURES_MAX: usize = 10;
+
+/// Returns the number of children that run at once. They share `work.workers_max`.
+pub(super) fn children_at_once(spec: &JobSpec) -> u32 {
+    let batches = spec
+        .table()
+        .and_then(|table| u32::try_from(table.batches.len()).ok())
+        .unwrap_or(1);
+    (spec.work.workers_max / AGENTS_PER_CHILD)
+        .min(batches)
+        .clamp(1, CHILDREN_MAX)
+}
+
+/// Returns the number of first rows whose failure pauses a job; 0 if none does.
+pub(super) fn failures_max(job: &JobState) -> usize {
+    let counts = job.row_counts();
+    let first = match job
+        .table()
+        .filter(|_| counts.succeeded == counts.reused)
+        .map(|table| &table.placement)
+    {
+        None => 0,
+        Some(RowPlacement::Batch { failures_max, .. }) => *failures_max,
+        Some(_) => FAILURES_MAX,
+    };
+    first.saturating_mul(FAILURES_MAX.saturating_pow(job.rows.retries))
+}
+
+/// Narrows a copy of a job's spec to the batch of one task.
+pub(super) fn narrow(spec: &mut JobSpec, job: &JobState, task_id: TaskId) -> Option<()> {
+    spec.work.workers_max /= children_at_once(spec);
+    let table = Arc::make_mut(spec.rows.as_mut()?.table.as_mut()?);
+    table.batches = vec![*table.batches.get(job.tasks.position(&task_id)?)?];
+    table.placement = RowPlacement::Batch {
+        earlier: (0..job.tasks[&task_id].base().times)
+            .map(|times| JobId::child(task_id, times))
+            .collect(),
+        failures_max: failures_max(job),
+    };
+    Some(())
+}
+
+/// Returns the spec under which a task's result is found again. A row that another model has retried counts for the job's first
+/// model, so that the same command does not pay for it again.
+pub(super) fn spec_for_reuse(job: &JobState, task_id: TaskId) -> Option<Arc<JobSpec>> {
+    let is_retried = || {
+        job.tasks[&task_id].base().times > 0 || job.table().is_some_and(|table| matches!(&table.placement, RowPlacement::Batch { earlier, .. } if !earlier.is_empty()))
+    };
+    job.rows
+        .submitted
+        .clone()
+        .filter(|_| is_retried())
+        .or_else(|| job.spec.clone())
+}

@@ -1,0 +1,136 @@
+//! Loads the items of a table's job, and the writes that other jobs have made for the same rows.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use anthill_contracts::digest::Blob;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::{JobId, TaskId};
+use anthill_contracts::job::call::CallCounts;
+use anthill_contracts::job::plan::Item;
+use anthill_contracts::job::rows::{ROWS_NODE, RowPlacement, StoredTable};
+use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::table::TableRow;
+use anthill_contracts::job::task::TaskStatus;
+use anthill_contracts::ports::colony::PAGE_ROWS_MAX;
+use anthill_contracts::ports::store::{JobFilter, JobStatus, Store, StoreError};
+
+use super::{LeadMessage, LeadShell};
+use crate::lead::fork::Parent;
+use crate::lead::journal::fold;
+use crate::lead::machine::{Inheritance, Listed};
+
+impl LeadShell {
+    /// The job is on record as running by now. So of two that start at once, at least one sees the other, and holds its writes.
+    pub(super) fn load_rows(&mut self) {
+        let job = self.machine.job();
+        let Some((spec, table)) = job.spec.clone().zip(job.table().cloned()) else {
+            return;
+        };
+        let job_id = job.job_id;
+        let ports = self.ports.clone();
+        let loading = async move {
+            let items = items(&*ports.store, &table).await?;
+            let mut writes = None;
+            if table.placement == RowPlacement::Own && table.layout.key.is_some() && !spec.draft {
+                let mut inheritance = writes_of_others(&*ports.store, (job_id, &spec), &items).await?;
+                Parent::identify_calls(&*ports.store, &ports.roles, &mut inheritance).await?;
+                writes = Some(Arc::new(inheritance));
+            }
+            let listed = Box::new(Listed {
+                items,
+                documents: 0,
+                body: Blob::new(Vec::new()),
+                texts: VecDeque::new(),
+            });
+            Ok(LeadMessage::RowsLoaded { listed, writes })
+        };
+        self.spawn(async {
+            loading
+                .await
+                .unwrap_or_else(|problem: UserError| LeadMessage::Broken {
+                    problem: Box::new(problem),
+                })
+        });
+    }
+}
+
+async fn items(store: &dyn Store, table: &StoredTable) -> Result<Vec<Arc<Item>>, UserError> {
+    let mut done = BTreeSet::new();
+    match &table.placement {
+        RowPlacement::Own => {}
+        RowPlacement::Children => {
+            return Ok((1..=table.batches.len())
+                .map(|number| Arc::new(Item::written(format!("batch {number}"))))
+                .collect());
+        }
+        RowPlacement::Batch { earlier, .. } => {
+            for child in earlier {
+                if store.job(*child).await?.is_some() {
+                    let tasks = store.tasks(*child).await?.into_iter();
+                    done.extend(
+                        tasks
+                            .filter(|task| task.status == TaskStatus::Succeeded)
+                            .filter_map(|task| task.label),
+                    );
+                }
+            }
+        }
+    }
+    let mut items = Vec::new();
+    for (body, _) in &table.batches {
+        for row in TableRow::all_in(&store.blob(*body).await?)? {
+            let cells = table
+                .layout
+                .shown
+                .iter()
+                .map(|(name, column)| (name.clone(), row.cell(*column).value()));
+            let item = Item {
+                value: Some(cells.collect()),
+                ..Item::written(table.layout.label(&row))
+            };
+            items.extend((!done.contains(&item.label)).then(|| Arc::new(item)));
+        }
+    }
+    Ok(items)
+}
+
+/// Returns the writes of the tenant's other live jobs with the same name and a key.
+async fn writes_of_others(
+    store: &dyn Store,
+    (job_id, spec): (JobId, &JobSpec),
+    items: &[Arc<Item>],
+) -> Result<Inheritance, StoreError> {
+    let tasks: BTreeMap<&str, TaskId> = (0..)
+        .zip(items)
+        .map(|(position, item)| {
+            (
+                item.label.as_str(),
+                TaskId::derive(job_id, ROWS_NODE, Some(position)),
+            )
+        })
+        .collect();
+    let mut inheritance = Inheritance::default();
+    let mut filter = JobFilter {
+        tenant: Some(spec.tenant.clone()),
+        skips_calls: true,
+        rows_max: PAGE_ROWS_MAX,
+        ..JobFilter::default()
+    };
+    loop {
+        let page = store.jobs(filter.clone()).await?;
+        let Some(last) = page.last() else {
+            return Ok(inheritance);
+        };
+        filter.before = Some(last.job_id);
+        for row in page {
+            let may_have_written = row.status == JobStatus::Running || row.effects != CallCounts::default();
+            if row.name == spec.name && row.job_id != job_id && !row.draft && may_have_written {
+                let other = fold(store, row.job_id).await?;
+                if other.table().is_some_and(|table| table.layout.key.is_some()) {
+                    inheritance.add_rows(&other, &tasks);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,309 @@
+//! A job's table at submission: reading it, matching it with the role, and choosing where its rows run.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use anthill_actors::memo::context_of_rows;
+use anthill_bundle::roles::{ReadyRole, Roles};
+use anthill_contracts::digest::{Blob, Digest};
+use anthill_contracts::fault::UserError;
+use anthill_contracts::job::bundle::{CLAIM_TOOL, EVERY_TOOL, Run};
+use anthill_contracts::job::plan::ITEMS_MAX;
+use anthill_contracts::job::rows::{OutputField, RowLayout, RowPlacement, RowsSpec, StoredTable};
+use anthill_contracts::job::spec::{InputSpec, JobSpec};
+use anthill_contracts::job::table::{Batches, Cell, TableHeader, TableRequest, TableRow, invalid};
+use anthill_contracts::job::wait::LEAD_TOOLS;
+use anthill_contracts::ports::policy::Rules;
+use anthill_contracts::ports::sources::{Listing, SourceError, SourcesRef};
+use anthill_contracts::ports::tool::ToolRun;
+use serde_json::Value;
+
+/// Maximum size of the cells that agents get in a job without children. They are in one frame of its journal.
+const OWN_BYTES_MAX: u64 = 32 * 1024 * 1024;
+
+/// Reads the tables of jobs. It blocks on the disk.
+pub struct TableLoader<'a> {
+    /// The job's roles.
+    pub roles: &'a Roles,
+    /// Its policy.
+    pub rules: &'a dyn Rules,
+    /// Opens a job's inputs.
+    pub open: &'a dyn Fn(&JobSpec) -> Result<SourcesRef, SourceError>,
+    /// Whether the job is a shadow, which has no children.
+    pub is_shadow: bool,
+}
+
+impl TableLoader<'_> {
+    /// Sets the table of a spec with the plan for its rows, and returns the bodies to store. A fork has its parent's already.
+    pub fn load(&self, spec: &mut JobSpec) -> Result<Vec<Blob>, UserError> {
+        let node = spec.plan.as_ref().and_then(|plan| plan.nodes.first());
+        let role = node.and_then(|node| self.roles.get(node.role.as_ref()?));
+        let (Some(rows), Some(node), Some(role)) = (&spec.rows, node, role) else {
+            return Ok(Vec::new());
+        };
+        self.check_key(rows, role)?;
+        let (mut table, bodies) = match rows.table.as_deref() {
+            Some(table) => (
+                StoredTable {
+                    layout: layout(table.layout.header.clone(), rows, role)?,
+                    ..table.clone()
+                },
+                Vec::new(),
+            ),
+            None => self.read(spec, rows, role)?,
+        };
+        let documents = if spec.inputs.is_empty() {
+            Listing::default()
+        } else {
+            (self.open)(spec)?.list()?
+        };
+        table.context = context_of_rows(spec, node, self.roles, &documents);
+        table.placement = match self.obstacle_to_children(role) {
+            None if table.batches.len() > 1 => RowPlacement::Children,
+            Some(why) if table.rows() > ITEMS_MAX as u64 || table.shown_bytes > OWN_BYTES_MAX => {
+                return Err(invalid(format!(
+                    "`{}` {why}, so its table may have at most {ITEMS_MAX} rows and {} MiB: split it",
+                    role.name,
+                    OWN_BYTES_MAX >> 20
+                )));
+            }
+            _ => RowPlacement::Own,
+        };
+        // The job does not read the file again, and its directory is private to this node.
+        let path = rows.path.file_name().unwrap_or_default().into();
+        spec.rows = Some(Box::new(RowsSpec {
+            path,
+            table: Some(Arc::new(table)),
+            ..RowsSpec::clone(rows)
+        }));
+        Ok(bodies)
+    }
+
+    fn read(
+        &self,
+        spec: &JobSpec,
+        rows: &RowsSpec,
+        role: &ReadyRole,
+    ) -> Result<(StoredTable, Vec<Blob>), UserError> {
+        let inputs = vec![InputSpec::whole(rows.path.clone())];
+        let expected = expected(rows, &fields_of(role))?.map(|(_, column)| column.to_owned());
+        let request = TableRequest {
+            columns: role
+                .spec
+                .columns
+                .iter()
+                .chain(&rows.key)
+                .cloned()
+                .chain(expected)
+                .collect(),
+            sheet: rows.sheet.clone(),
+        };
+        let (header, batches) = (self.open)(&JobSpec {
+            inputs,
+            ..spec.clone()
+        })?
+        .table(&request)?;
+        if batches.rows == 0 {
+            return Err(invalid("the table has no rows"));
+        }
+        let mut table = StoredTable {
+            layout: layout(header, rows, role)?,
+            batches: Vec::new(),
+            rows_in_file: batches.rows,
+            shown_bytes: 0,
+            context: None,
+            placement: RowPlacement::Own,
+        };
+        let mut bodies = batches.finish();
+        check_keys(&table.layout, &bodies)?;
+        if let Some(size) = rows.sample.filter(|size| *size < table.rows_in_file) {
+            bodies = sample(&bodies, size, table.rows_in_file)?;
+        }
+        for body in &bodies {
+            let rows = TableRow::all_in(body)?;
+            table.batches.push((body.digest(), rows.len() as u64));
+            for (name, column) in &table.layout.shown {
+                table.shown_bytes += rows
+                    .iter()
+                    .map(|row| (name.len() + row.cell(*column).text().len()) as u64)
+                    .sum::<u64>();
+            }
+        }
+        Ok((table, bodies))
+    }
+
+    fn check_key(&self, rows: &RowsSpec, role: &ReadyRole) -> Result<(), UserError> {
+        let bundle = self.roles.bundle();
+        let mut tools = bundle
+            .with_delegates([role.name.as_str()])
+            .into_iter()
+            .filter_map(|name| bundle.role(name))
+            .flat_map(|role| &role.tools);
+        match tools.find(|name| {
+            rows.key.is_none() && bundle.tools.get(*name).is_some_and(|tool| tool.effect.writes())
+        }) {
+            Some(tool) => Err(invalid(RowsSpec::needs_key(tool))),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the reason why a role's rows need the job's own lead: it would have to make their calls anyway.
+    fn obstacle_to_children(&self, role: &ReadyRole) -> Option<String> {
+        if self.is_shadow {
+            return Some("runs in a shadow".to_owned());
+        }
+        if matches!(role.spec.run, Run::Worker(_)) {
+            return Some("is run by workers".to_owned());
+        }
+        let own = &self.roles.bundle().tools;
+        let needs_lead = |name: &str| {
+            !role.is_model()
+                || [EVERY_TOOL, CLAIM_TOOL].contains(&name)
+                || LEAD_TOOLS.contains(&name)
+                || self.rules.may_apply(name)
+                || own
+                    .get(name)
+                    .is_some_and(|tool| tool.effect.writes() || matches!(tool.run, ToolRun::Mcp(_)))
+        };
+        role.spec
+            .tools
+            .iter()
+            .find(|name| needs_lead(name))
+            .map(|name| format!("has the tool `{name}`"))
+    }
+}
+
+fn layout(header: TableHeader, rows: &RowsSpec, role: &ReadyRole) -> Result<RowLayout, UserError> {
+    let fields = fields_of(role);
+    let expected = expected(rows, &fields)?
+        .map(|(field, name)| header.column(name).map(|column| (field, column)))
+        .transpose()?;
+    let is_hidden = |position: &usize| expected.is_some_and(|(_, column)| column == *position);
+    let named = role
+        .spec
+        .columns
+        .iter()
+        .map(|name| Ok((name.clone(), header.column(name)?)));
+    let mut shown = named.collect::<Result<Vec<_>, UserError>>()?;
+    if shown.is_empty() {
+        shown = header
+            .columns
+            .iter()
+            .map(|column| column.name.clone())
+            .zip(0..)
+            .filter(|(_, position)| !is_hidden(position))
+            .collect();
+    }
+    let key = rows.key.as_ref().map(|name| header.column(name)).transpose()?;
+    if shown.is_empty()
+        || shown
+            .iter()
+            .map(|(_, position)| position)
+            .chain(&key)
+            .any(is_hidden)
+    {
+        return Err(invalid(
+            "the column of expected values is hidden from the agent, so it cannot be its input or the key",
+        ));
+    }
+    Ok(RowLayout {
+        header,
+        shown,
+        key,
+        expected,
+        fields,
+    })
+}
+
+/// Returns the position of the scored field, and the name of the column with its expected values.
+fn expected<'a>(rows: &'a RowsSpec, fields: &[OutputField]) -> Result<Option<(usize, &'a str)>, UserError> {
+    let Some(text) = &rows.expected else {
+        return Ok(None);
+    };
+    let (name, column) = text.split_once('=').unwrap_or((text, text));
+    let named = fields
+        .iter()
+        .position(|field| field.name().eq_ignore_ascii_case(name))
+        .map(|field| (field, column));
+    named
+        .or((fields.len() == 1).then_some((0, text)))
+        .map(Some)
+        .ok_or_else(|| {
+            let known: Vec<_> = fields.iter().map(OutputField::name).collect();
+            invalid(format!(
+                "invalid `expected`: write `FIELD={column}`, with one of the fields {}",
+                known.join(", ")
+            ))
+        })
+}
+
+/// Returns the properties of a role's contract, the required ones first, or else its whole answer.
+fn fields_of(role: &ReadyRole) -> Vec<OutputField> {
+    let schema = role
+        .contract(false)
+        .map_or(&Value::Null, |contract| &contract.schema.schema);
+    let list = |value: &Value| -> Vec<String> {
+        value
+            .as_array()
+            .into_iter()
+            .flatten()
+            .map(|value| Cell::from(value.clone()).text().to_owned())
+            .collect()
+    };
+    let properties = schema["properties"].as_object().into_iter().flatten();
+    let mut fields: Vec<_> = properties
+        .map(|(key, field)| OutputField {
+            key: Some(key.clone()),
+            choices: list(&field["enum"]),
+        })
+        .collect();
+    let required = list(&schema["required"]);
+    fields.sort_by_key(|field| {
+        required
+            .iter()
+            .position(|name| name == field.name())
+            .unwrap_or(usize::MAX)
+    });
+    if fields.is_empty() {
+        fields.push(OutputField {
+            key: None,
+            choices: Vec::new(),
+        });
+    }
+    fields
+}
+
+fn check_keys(layout: &RowLayout, bodies: &[Blob]) -> Result<(), UserError> {
+    let mut seen = HashMap::new();
+    for body in bodies.iter().filter(|_| layout.key.is_some()) {
+        for row in TableRow::all_in(body)? {
+            let key = layout.label(&row);
+            if key.is_empty() {
+                return Err(invalid(format!(
+                    "row {} has no key: give each row its own",
+                    row.0
+                )));
+            }
+            if let Some(other) = seen.insert(Digest::of(key.as_bytes()), row.0) {
+                return Err(invalid(format!(
+                    "rows {other} and {} have the key `{key:.80}`: give each row its own",
+                    row.0
+                )));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns `size` of `all` rows, at even distances, because tables are often sorted.
+fn sample(bodies: &[Blob], size: u64, all: u64) -> Result<Vec<Blob>, UserError> {
+    let mut sample = Batches::default();
+    for body in bodies {
+        for row in TableRow::all_in(body)? {
+            if row.0 == sample.rows * all / size + 1 {
+                sample.push(&row)?;
+            }
+        }
+    }
+    Ok(sample.finish())
+}

@@ -1,0 +1,77 @@
+//! Rows that write.
+
+use super::*;
+use crate::shapes::context::with_send;
+use crate::shapes::teams::approve_first;
+use crate::shapes::{Gate, script};
+
+const SEND: &str = "run job.toml --key id";
+
+/// Returns a table whose rows send the first digit of their text, and then answer once the gate is open.
+fn sending(csv: &str, gate: Gate) -> Team {
+    let team = table(csv, move |call| {
+        if call.tool_outcomes().is_empty() {
+            return script(
+                call,
+                &[("send", json!({ "amount": cell(call).as_bytes()[0] - b'0' }))],
+            );
+        }
+        gate.pass();
+        echo(call)
+    });
+    with_send(&team, "echo sent");
+    team.place.write(
+        "roles/label.md",
+        ROLE.replace("anthill:", "tools: [send]\nanthill:"),
+    );
+    team.place.write(
+        "job.toml",
+        "name = \"job\"\nbundle = \".\"\nmodel = \"fake/m\"\nrows = \"t.csv\"",
+    );
+    team
+}
+
+fn sent(team: &Team) -> usize {
+    team.events("effect_prepared").len()
+}
+
+#[test]
+fn a_row_writes_once_across_jobs_and_another_write_for_it_needs_a_person() {
+    let gate = Gate::default();
+    gate.open();
+    let team = sending("id,text\na,5\nb,5\nc,7 bad\n", gate);
+    assert!(run(&team, "run job.toml").stderr().contains("--key"));
+    assert_eq!((run(&team, SEND).exit(), sent(&team)), (Some(3), 3));
+
+    team.place.write("t.csv", "id,text\nd,5\nc,7 fixed\nb,5\na,5\n");
+    assert_eq!((calls(&team, SEND), sent(&team)), (4, 1));
+    assert_eq!((calls(&team, &format!("{SEND} --fresh")), sent(&team)), (8, 0));
+    for amount in [6, 5] {
+        team.place.write("t.csv", format!("id,text\na,{amount}\n"));
+        assert_eq!((run(&team, SEND).exit(), sent(&team)), (Some(3), 0));
+        approve_first(&team, &[]).ok();
+        assert_eq!(sent(&team), 1);
+    }
+    assert!(
+        run(&team, "job fork job --live")
+            .stderr()
+            .contains("no live fork")
+    );
+}
+
+#[test]
+fn a_second_job_holds_its_writes_while_a_killed_one_is_open() {
+    let gate = Gate::default();
+    let team = sending("id,text\na,5\n", gate.clone());
+    let running = team
+        .place
+        .launch(SEND.split(' ').chain(["--config", "anthill.toml"]));
+    wait_for("the write", || (team.model.calls().len() == 2).then_some(()));
+    running.kill();
+    gate.open();
+    let first = run(&team, "job list --json").json()["jobs"][0]["job_id"].clone();
+    assert!(run(&team, SEND).stderr().contains("shares this job's writes"));
+    run(&team, &format!("job cancel {}", first.as_str().expect("an id"))).ok();
+    run(&team, "job resume job").ok();
+    assert_eq!((sent(&team), team.events("effect_replayed").len()), (0, 1));
+}
