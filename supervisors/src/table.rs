@@ -97,6 +97,9 @@ impl TableLoader<'_> {
                 .chain(expected)
                 .collect(),
             sheet: rows.sheet.clone(),
+            header: rows.header.clone(),
+            encoding: rows.encoding.clone(),
+            shows_all: role.spec.columns.is_empty(),
         };
         let (header, batches) = (self.open)(&JobSpec {
             inputs,

@@ -65,7 +65,7 @@ fn cells_reach_the_model_unchanged_and_stay_text_in_every_format() {
         &format!("\u{feff}Tickets\n\nstatus;text\n007;{quoted}\n;\n-5;=1+1\n"),
         echo,
     );
-    assert!(run(&team, RUN).ok().contains("2 rows below 1 title line"));
+    assert!(run(&team, RUN).ok().contains("the header was found in row 2"));
     assert_eq!(
         output(&team),
         format!(
@@ -106,15 +106,15 @@ fn cells_reach_the_model_unchanged_and_stay_text_in_every_format() {
 #[test]
 fn json_keeps_its_values_and_fields_keep_their_order() {
     let team = table("", |call| {
-        call.says(r#"{"urgent": true, "count": 2, "kind": "no"}"#)
+        call.says(r#"{"urgent": true, "count": [2], "kind": "no"}"#)
     });
-    team.place.write("label.md", "---\nanthill:\n  fields:\n    urgent: boolean\n    kind: [\"yes\", \"no\"]\n    count: integer\n---\n{% for n in [1] %}{{ n }}{% endfor %} {{ Order ID }} {{ row[\"z\"] }}");
+    team.place.write("label.md", "---\nanthill:\n  fields:\n    urgent: boolean\n    kind: [yes, no]\n    count: [integer]\n---\n{% for n in [1] %}{{ n }}{% endfor %} {{ Order ID }} {{ row[\"z\"] }}");
     let row = r#"{"z":1.10,"order_id":12345678901234567890123,"a":null"#;
     team.place.write("t.json", format!("[{row}}}]"));
     run(&team, &RUN.replace("csv", "json")).ok();
     assert_eq!(
         team.place.read("anthill-out/label/label.jsonl").trim(),
-        format!(r#"{row},"urgent":true,"kind":"no","count":2,"status":"succeeded","error":null}}"#)
+        format!(r#"{row},"urgent":true,"kind":"no","count":[2],"status":"succeeded","error":null}}"#)
     );
     let call = &team.model.calls()[0];
     assert!(call.user().contains("12345678901234567890123") && call.system() == "1 `Order ID` `z`");
@@ -125,6 +125,19 @@ fn a_mistake_is_named_before_any_call() {
     for (csv, role, flags, cause) in [
         ("id,body\n1,a", ROLE, "", "no column `text`"),
         ("id,text\n", ROLE, "", "no rows"),
+        ("text\na", "Label {{ text }}.", "", "starts with"),
+        (
+            "text\na",
+            "---\ndescription: a\n---\n{{ text }}",
+            "",
+            "starts with",
+        ),
+        (
+            "text\na",
+            &ROLE.replace("string", "{options: [a]}"),
+            "",
+            "unknown keyword",
+        ),
         ("id,text\n1,a\n1,b", ROLE, " --key id", "rows 1 and 2"),
         ("id,text\n,a\n1,b", ROLE, " --key id", "row 1 has no key"),
         ("id,text\n1,a", ROLE, " --expected text", "hidden"),
@@ -295,4 +308,17 @@ fn the_guide_runs() {
             "id,text,queue,urgent,status,error\n007,I was charged twice.,payments,false,succeeded,"
         )
     );
+}
+
+#[test]
+fn a_correction_reaches_its_own_row_among_similar_keys() {
+    let team = table("id,text\n1.1,alpha\n1.10,ice cream\n", echo);
+    run(&team, RUN).ok();
+    let correct = |rows: &str| {
+        team.place.write("fixed.csv", format!("id,label\n{rows}"));
+        run(&team, "job correct label fixed.csv --key id --json")
+    };
+    assert_eq!(correct("1.10,ice cream\n1.1,alpha").json()["corrected"], 0);
+    assert_eq!(correct("1.10,icecream").json()["corrected"], 1);
+    assert_eq!(correct("01.1,x").exit(), Some(2));
 }

@@ -32,6 +32,9 @@ pub fn with_rows_plan(mut spec: Arc<JobSpec>, bundle: &Bundle) -> Result<Arc<Job
             "a job with `rows` runs one role on each row: remove `shape`, `plan` and `workspace`",
         ));
     }
+    if role.verbatim && role.system.contains("{{") {
+        return Err(refused(RowsSpec::NEEDS_FIELDS));
+    }
     if rows.sample == Some(0) {
         return Err(refused("invalid `sample`: expected at least 1"));
     }

@@ -25,7 +25,7 @@ pub(crate) const PARTS: &[(&str, &str)] = &[
 pub(crate) const ROW: (&str, &str) = ("#row", include_str!("../prompts/row.j2"));
 
 /// What the standing instructions of every role may name.
-pub(crate) const SYSTEM_WORDS: &[&str] = &["can_post", "lessons", "params"];
+const SYSTEM_WORDS: &[&str] = &["can_post", "lessons", "params"];
 
 /// What the first turn of every role may name, beside what its composer gives.
 const USER_WORDS: &[&str] = &[

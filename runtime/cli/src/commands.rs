@@ -760,15 +760,7 @@ pub enum JobCommand {
         format: Option<TableFormat>,
     },
     /// Record each changed answer in a job's output table as a verdict, which teaches later rows
-    Correct {
-        /// Job ID, ID prefix, or name (selects the newest job with that name)
-        job: String,
-        /// The corrected table; rows may be sorted or left out
-        file: PathBuf,
-        /// Also rate the file's unchanged rows as good
-        #[arg(long)]
-        reviewed: bool,
-    },
+    Correct(rows::CorrectArguments),
     /// Run a job again from its record, with changes, and show the difference
     ///
     /// Each task of the new job is served the recorded answers and lessons until its first different request, and runs live from

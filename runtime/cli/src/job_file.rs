@@ -55,6 +55,12 @@ pub struct RowFlags {
     /// Sheet of a workbook
     #[arg(long, value_name = "NAME", help_heading = "Rows")]
     pub sheet: Option<String>,
+    /// Row of the header, or its two rows, not counting empty ones [default: detected]
+    #[arg(long, value_name = "N[-M]", help_heading = "Rows")]
+    pub header: Option<String>,
+    /// Encoding of the file, such as `windows-1250` [default: detected]
+    #[arg(long, value_name = "NAME", help_heading = "Rows")]
+    pub encoding: Option<String>,
     /// Run only N rows, and project the cost of all
     #[arg(long, value_name = "N", help_heading = "Rows")]
     pub sample: Option<u64>,
@@ -85,6 +91,8 @@ impl RowFlags {
             key: self.key.or(own.key),
             expected: self.expected.or(own.expected),
             sheet: self.sheet.or(own.sheet),
+            header: self.header.or(own.header),
+            encoding: self.encoding.or(own.encoding),
             sample: self.sample.or(own.sample),
             format: self.format.or(own.format),
             fresh: self.fresh || own.fresh,
@@ -241,6 +249,11 @@ fn of_agent(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
             "an agent file needs `--goal TEXT` or `--rows FILE`",
         ));
     };
+    let is_unmarked =
+        |text: String| !text.contains("anthill:") && (text.contains("\nfields:") || !text.contains("---"));
+    if flags.rows.rows.is_some() && std::fs::read_to_string(path).is_ok_and(is_unmarked) {
+        return Err(UserError::new(&codes::SPEC_VALUE, RowsSpec::NEEDS_FIELDS));
+    }
     // The role of a table may list its own models.
     if flags.model.is_none() && flags.rows.rows.is_none() {
         return Err(UserError::new(

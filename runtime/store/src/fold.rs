@@ -202,6 +202,11 @@ impl JobFold {
                 .iter()
                 .map(ToString::to_string)
                 .chain(self.chunked_table.clone())
+                .chain(
+                    spec.table()
+                        .into_iter()
+                        .flat_map(|table| table.layout.header.warnings.clone()),
+                )
                 .collect(),
             draft: spec.draft,
             effects: state.calls.counts(),

@@ -66,7 +66,16 @@ impl Parent {
                 )
             }));
         }
-        let live = at.map(|at| dependents(&job, at)).unwrap_or_default();
+        let mut live = at.map(|at| dependents(&job, at)).unwrap_or_default();
+        if job.table().is_some() && !job.has_batches() {
+            // The record of such a row starts with its failure.
+            live.extend(
+                job.tasks
+                    .iter()
+                    .filter(|(_, task)| task.reason.is_some() || task.base().times > 0)
+                    .map(|(task_id, _)| *task_id),
+            );
+        }
         Ok(Self {
             job,
             receipts,

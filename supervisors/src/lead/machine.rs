@@ -92,6 +92,7 @@ mod repeats;
 mod reports;
 mod rework;
 mod rounds;
+mod row_history;
 mod rows;
 mod sending;
 mod shares;
@@ -507,7 +508,7 @@ impl<B: Bugs> Lead<B> {
             (Some(JobRequest::RetryRows { model, retries }), _)
                 if retries == self.record.job.rows.retries =>
             {
-                self.retry_rows(Some(model));
+                self.retry_rows(Some(&model));
             }
             (Some(JobRequest::Compensate { by }), Some(then)) => {
                 let (by, then) = (Some(by), Box::new(then));

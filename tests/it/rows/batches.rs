@@ -68,6 +68,7 @@ fn a_job_whose_first_rows_fail_pauses_and_writes_what_it_has() {
         assert!(output(&team).ends_with(",,pending,\n") && output(&team).lines().count() == rows + 1);
         assert_eq!(calls(&team, "job resume label --model fake/big"), rows);
         check_complete(&team, rows);
+        assert_eq!(calls(&team, &RUN.replace("fake/m", "fake/big")), 0);
     }
 }
 
@@ -189,4 +190,30 @@ fn batches_spread_over_a_cluster_and_outlive_the_node_that_read_the_file() {
             .count(),
         2010
     );
+}
+
+#[test]
+fn a_fork_runs_the_rows_live_that_had_failed_and_a_cancelled_job_keeps_its_results() {
+    for rows in SIZES {
+        let team = table(&numbered(rows, |_| false), |call| {
+            if call.number() == 1 {
+                call.says("no")
+            } else {
+                echo(call)
+            }
+        });
+        team.place
+            .write("label.md", ROLE.replace("  fields", "  rounds: 0\n  fields"));
+        assert_eq!(run(&team, RUN).exit(), Some(3));
+        assert_eq!(
+            (calls(&team, "job resume label"), calls(&team, "job fork label")),
+            (1, 1)
+        );
+        run(&team, &format!("{RUN} --fresh --budget steps=5"));
+        run(&team, "job cancel label").ok();
+        assert_eq!(
+            run(&team, "job rows label").ok().matches("cancelled").count(),
+            rows - 5
+        );
+    }
 }

@@ -75,3 +75,54 @@ fn a_second_job_holds_its_writes_while_a_killed_one_is_open() {
     run(&team, "job resume job").ok();
     assert_eq!((sent(&team), team.events("effect_replayed").len()), (0, 1));
 }
+
+#[test]
+fn two_jobs_that_wait_for_the_same_approval_write_once_and_an_approver_learns_of_earlier_writes() {
+    let gate = Gate::default();
+    gate.open();
+    let team = sending("id,text\na,5\n", gate);
+    team.place.write("operator.toml", "");
+    run(&team, SEND);
+    run(&team, SEND);
+    let outputs = [(); 2].map(|()| approve_first(&team, &["--json"]).ok());
+    assert_eq!(outputs.concat().matches("effect_prepared").count(), 1);
+    team.place.write("t.csv", "id,text\na,6\n");
+    for (key, doubt) in [
+        ("id", "this tool for the same row"),
+        ("text", "another key column"),
+    ] {
+        run(&team, &SEND.replace("id", key));
+        assert!(run(&team, "approval list --json").ok().contains(doubt));
+    }
+}
+
+#[test]
+fn a_row_needs_a_person_once_the_job_that_wrote_for_it_is_deleted() {
+    let gate = Gate::default();
+    gate.open();
+    let team = sending("id,text\na,5\n", gate);
+    assert_eq!((calls(&team, SEND), calls(&team, SEND)), (2, 0));
+    run(&team, "job keep job").ok();
+    team.place.write("gc.toml", "serve.keep.jobs = \"1ms\"");
+    assert_eq!(
+        team.place.run("gc --json --config gc.toml".split(' ')).json()["jobs"],
+        1
+    );
+    assert_eq!((run(&team, SEND).exit(), sent(&team)), (Some(3), 0));
+}
+
+#[test]
+fn a_row_is_not_reused_after_the_write_of_its_subtask_was_denied() {
+    let team = crate::shapes::teams::team_of(vec![json!({ "task": "Send." })], |call| {
+        script(call, &[("send", json!({}))])
+    });
+    with_send(&team, "echo sent");
+    team.place.write("t.csv", "id\n1");
+    let policy = team.place.read("operator.toml");
+    for (decision, writes) in [("deny", 0), ("allow", 1)] {
+        team.place
+            .write("operator.toml", policy.replace("allow", decision));
+        run(&team, &format!("{SEND} --rows t.csv")).ok();
+        assert_eq!(sent(&team), writes);
+    }
+}

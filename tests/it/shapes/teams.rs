@@ -30,7 +30,7 @@ pub(super) fn parts(count: usize) -> Vec<Value> {
 }
 
 /// Returns a team whose solver delegates these subtasks to helpers.
-pub(super) fn team_of(
+pub(crate) fn team_of(
     subtasks: Vec<Value>,
     helper: impl Fn(&Call) -> Response + Send + Sync + 'static,
 ) -> Team {

@@ -7,7 +7,10 @@ use serde_json::{Map, Value, json};
 
 use super::{Reader, line_of};
 use crate::contract::Contract;
-use crate::templates::SYSTEM_WORDS;
+
+/// The keywords of a field's schema. JSON Schema would ignore a misspelled one.
+const KEYWORDS: &str = "type enum const description title default examples format pattern minLength maxLength minimum maximum exclusiveMinimum \
+    exclusiveMaximum multipleOf items minItems maxItems uniqueItems properties required additionalProperties anyOf oneOf allOf not";
 
 impl Reader<'_> {
     /// Gives a role the contract of its `fields`, and the columns of its prompt.
@@ -54,33 +57,12 @@ impl Reader<'_> {
 fn schema(fields: &Map<String, Value>, head: &str) -> Result<Arc<Value>, String> {
     let mut properties = Map::new();
     for (name, form) in fields {
-        let schema = match form {
-            Value::String(kind) if ["string", "number", "integer", "boolean"].contains(&kind.as_str()) => {
-                json!({ "type": kind })
-            }
-            Value::String(sentence) if sentence.contains(' ') => {
-                json!({ "type": "string", "description": sentence })
-            }
-            Value::Array(values) if !values.is_empty() && values.iter().all(Value::is_string) => {
-                json!({ "type": "string", "enum": values })
-            }
-            Value::Array(values) if !values.is_empty() && values.iter().all(Value::is_number) => {
-                json!({ "type": "number", "enum": values })
-            }
-            Value::Array(_) => {
-                return Err(format!(
-                    "invalid field `{name}`: expected only numbers or only strings; put values such as \"yes\" and \"no\" in quotes"
-                ));
-            }
-            Value::Object(keys)
-                if ["type", "enum", "anyOf", "oneOf"]
-                    .iter()
-                    .any(|key| keys.contains_key(*key)) =>
-            {
-                form.clone()
-            }
-            _ => return Err(format!("invalid field `{name}`: {form} is not a type")),
-        };
+        let schema = schema_of_field(
+            form,
+            head.split_once(&format!("{name}: ["))
+                .and_then(|(_, rest)| Some(rest.split_once(']')?.0)),
+        )
+        .map_err(|why| format!("invalid field `{name}`: {why}"))?;
         properties.insert(name.clone(), schema);
     }
     let written = head
@@ -96,6 +78,44 @@ fn schema(fields: &Map<String, Value>, head: &str) -> Result<Arc<Value>, String>
     Contract::new("fields", Arc::clone(&schema)).map(|_| schema)
 }
 
+/// Returns the schema of one field. `list` is the text of its values, if they are in brackets.
+fn schema_of_field(form: &Value, list: Option<&str>) -> Result<Value, String> {
+    let is_type = |form: &Value| {
+        ["string", "number", "integer", "boolean"]
+            .iter()
+            .any(|name| form == name)
+    };
+    let written: Vec<&str> = list
+        .into_iter()
+        .flat_map(|list| list.split(','))
+        .map(|value| value.trim().trim_matches(['"', '\'']))
+        .collect();
+    Ok(match form {
+        _ if is_type(form) => json!({ "type": form }),
+        Value::String(sentence) if sentence.contains(' ') => {
+            json!({ "type": "string", "description": sentence })
+        }
+        Value::Array(values) if !values.is_empty() => match &values[..] {
+            [item] if is_type(item) || item.is_array() => {
+                json!({ "type": "array", "items": schema_of_field(item, None)? })
+            }
+            _ if values.iter().all(Value::is_string) => json!({ "type": "string", "enum": values }),
+            _ if values.iter().all(Value::is_i64) => json!({ "type": "integer", "enum": values }),
+            // YAML reads `no` as false, and `01` as 1.
+            _ if written.len() == values.len() => json!({ "type": "string", "enum": written }),
+            _ => return Err("put its values in quotes".to_owned()),
+        },
+        Value::Object(keys) => match keys
+            .keys()
+            .find(|key| !KEYWORDS.split(' ').any(|known| known == *key))
+        {
+            Some(key) => return Err(format!("unknown keyword `{key}`; allowed values go in `enum`")),
+            None => form.clone(),
+        },
+        _ => return Err(format!("{form} is not a type")),
+    })
+}
+
 /// Replaces each `{{ COLUMN }}` by the column's name. Cells are data, so they go in the user's message and never in the instructions.
 fn name_columns(role: &mut RoleSpec, fields: &Map<String, Value>) {
     let text = std::mem::take(&mut role.system);
@@ -105,8 +125,7 @@ fn name_columns(role: &mut RoleSpec, fields: &Map<String, Value>) {
         .filter_map(|rest| Some(rest.split_once("%}")?.0));
     let variables: Vec<&str> = statements
         .flat_map(|statement| statement.split([' ', ',', '=']))
-        .chain(SYSTEM_WORDS.iter().copied())
-        .chain(["loop"])
+        .chain(["loop", "params"])
         .collect();
     let mut rest = text.as_str();
     while let Some((before, (expression, after))) = rest

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anthill_contracts::id::is_name;
-use anthill_contracts::job::bundle::{CLAIM_TOOL, DEPTH_MAX, EVERY_TOOL, RoleInput, RoleSpec, Run, TEXT};
+use anthill_contracts::job::bundle::{
+    CLAIM_TOOL, DEPTH_MAX, EVERY_TOOL, RoleInput, RoleSpec, Run, TEXT, contract_of_fields,
+};
 use anthill_contracts::job::spec::ReviewSpec;
 use anthill_contracts::job::wait::DELEGATE;
 use anthill_contracts::ports::model::{ModelSettings, ToolChoice};
@@ -251,8 +253,13 @@ impl Reader<'_> {
             if self.known.skips_checks {
                 continue;
             }
+            let remedy = if role.output.ends_with(&contract_of_fields("")) {
+                "write a column as `{{ COLUMN }}`, without a filter or test"
+            } else {
+                "fix the template"
+            };
             for flaw in templates::flaws(slot, text, &more) {
-                self.flaw(before + flaw.line, flaw.message, "fix the template");
+                self.flaw(before + flaw.line, flaw.message, remedy);
             }
         }
     }

@@ -10,7 +10,6 @@ use anthill_contracts::job::level::Level;
 use anthill_contracts::job::step::StepKind;
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::job::why::Kind;
-use anthill_contracts::knowledge::report::Rating;
 use anthill_contracts::ports::colony::{JobReads, JobView};
 use anthill_contracts::ports::store::{JobFilter, JobStatus, TaskRow};
 use serde_json::{Value, json};
@@ -35,9 +34,7 @@ const FIELDS_CHARS_MAX: usize = 160;
 pub(super) fn perform(common: &Common, command: JobCommand, console: &mut Console) -> Result<u8, Failure> {
     match command {
         JobCommand::Rows { job, format } => return super::rows::print(common, &job, format, console),
-        JobCommand::Correct { job, file, reviewed } => {
-            return super::rows::correct(common, (&job, &file), reviewed.then_some(Rating::Good), console);
-        }
+        JobCommand::Correct(arguments) => return super::rows::correct(common, &arguments, console),
         JobCommand::Resume { job, ending, model } => {
             return run::resume(common, &job, None, model, (ending, console));
         }

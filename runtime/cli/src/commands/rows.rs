@@ -1,7 +1,7 @@
 //! `anthill job rows` and `anthill job correct`: a job's table, and a person's corrections to it.
 
-use std::collections::{HashMap, VecDeque};
-use std::path::Path;
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -16,7 +16,7 @@ use anthill_contracts::ports::colony::JobReads;
 use anthill_contracts::ports::sources::Sources as _;
 use anthill_daemon::table_file::{self, unescaped};
 use anthill_tools::inputs::SourceLimits;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{Common, prefix};
 use crate::console::{Console, Failure};
@@ -48,18 +48,42 @@ pub(super) fn print(
     })
 }
 
-/// Records the changed rows of a file as bad, with their answers. The others get the rating `unchanged`, if there is one.
+/// The arguments of `job correct`.
+#[derive(Debug, clap::Args)]
+pub struct CorrectArguments {
+    /// Job ID, ID prefix, or name (selects the newest job with that name)
+    job: String,
+    /// The corrected table; rows may be sorted or left out
+    file: PathBuf,
+    /// Column that identifies a row [default: the job's key, or the columns that the agent got]
+    #[arg(long, value_name = "COLUMN")]
+    key: Option<String>,
+    /// Also rate the file's unchanged rows as good
+    #[arg(long)]
+    reviewed: bool,
+}
+
+/// Records the changed rows of a file as bad, with their answers.
 pub(super) fn correct(
     common: &Common,
-    (job, file): (&str, &Path),
-    unchanged: Option<Rating>,
+    arguments: &CorrectArguments,
     console: &mut Console,
 ) -> Result<u8, Failure> {
+    let CorrectArguments {
+        job,
+        file,
+        key,
+        reviewed,
+    } = arguments;
+    let unchanged = reviewed.then_some(Rating::Good);
     let setting = common.begin(None)?;
     blocking::block_on_all_cores(async {
         let jobs = connect::jobs(&setting).await?;
         let job_id = prefix::job(&*jobs, job).await?;
-        let layout = jobs.batch(job_id, 0).await?.layout;
+        let mut layout = jobs.batch(job_id, 0).await?.layout;
+        if let Some(key) = key {
+            layout.key = Some(layout.header.column(key)?);
+        }
         let corrections = Corrections::read(file, layout, &setting.config.data.dir)?;
         let verdicts = corrections.verdicts(&*jobs, job_id, unchanged).await?;
         drop(jobs);
@@ -80,7 +104,7 @@ pub(super) fn correct(
             console.document(&json!({ "job_id": job_id, "corrected": corrected, "good": good }))?;
         } else {
             console.line(format!(
-                "{job_id}: {} corrected, {good} rated good",
+                "{job_id}: {} corrected, {good} rated good; rows that have run keep their answers unless you add `--fresh`",
                 words::counted(corrected, "row")
             ))?;
         }
@@ -104,7 +128,8 @@ struct Corrections {
     layout: RowLayout,
     /// The input columns that identify a row: the key, or else those that the agent got.
     identifying: Vec<usize>,
-    answers: HashMap<Vec<String>, VecDeque<TableRow>>,
+    /// Its rows, with the identifying cells and then the fields.
+    answers: Vec<TableRow>,
 }
 
 impl Corrections {
@@ -122,7 +147,7 @@ impl Corrections {
                 .chain(fields)
                 .cloned()
                 .collect(),
-            sheet: None,
+            ..TableRequest::default()
         };
         let (header, batches) = boot::open_inputs(
             &[InputSpec::whole(file.into())],
@@ -135,17 +160,13 @@ impl Corrections {
             .iter()
             .map(|name| header.column(name))
             .collect::<Result<Vec<_>, _>>()?;
-        let (own, of_fields) = positions.split_at(identifying.len());
-        let mut answers: HashMap<_, VecDeque<_>> = HashMap::new();
+        let mut answers = Vec::new();
         for batch in batches.finish() {
             for row in TableRow::all_in(&batch)? {
-                let cells = of_fields.iter().map(|column| {
-                    Cell::Text(unescaped(row.cell(*column).text()).trim().replace("\r\n", "\n"))
-                });
-                answers
-                    .entry(identity(own.iter().map(|column| row.cell(*column))))
-                    .or_default()
-                    .push_back(TableRow(row.0, cells.collect()));
+                answers.push(TableRow(
+                    row.0,
+                    positions.iter().map(|column| row.cell(*column).clone()).collect(),
+                ));
             }
         }
         Ok(Self {
@@ -155,107 +176,133 @@ impl Corrections {
         })
     }
 
-    /// Returns each verdict with its row's label and its job. A row that the job does not have is an error.
-    async fn verdicts(
-        mut self,
-        jobs: &dyn JobReads,
-        job_id: JobId,
-        unchanged: Option<Rating>,
-    ) -> Result<Vec<(String, JobId, JobVerdict)>, UserError> {
-        let mut verdicts = Vec::new();
+    /// Returns the job's row for each row of the file. A row that a spreadsheet has altered must still fit only one.
+    async fn originals(&self, jobs: &dyn JobReads, job_id: JobId) -> Result<Vec<RowResult>, UserError> {
+        let of_file = |row: &TableRow, form: fn(&Cell) -> String| -> Vec<_> {
+            row.1[..self.identifying.len()].iter().map(form).collect()
+        };
+        let of_job = |row: &RowResult, form: fn(&Cell) -> String| -> Vec<_> {
+            self.identifying
+                .iter()
+                .map(|column| form(&row.cells[*column]))
+                .collect()
+        };
+        let mut similar: HashMap<_, Vec<RowResult>> = self
+            .answers
+            .iter()
+            .map(|row| (of_file(row, resaved), Vec::new()))
+            .collect();
         let mut next = Some(0);
         while let Some(batch) = next {
             let batch = jobs.batch(job_id, batch).await?;
             next = batch.next;
             for row in batch.rows {
-                let theirs = self
-                    .answers
-                    .get_mut(&identity(
-                        self.identifying.iter().map(|column| &row.cells[*column]),
-                    ))
-                    .and_then(VecDeque::pop_front);
-                let Some((theirs, (job_id, task_id))) = theirs.zip(row.task) else {
-                    continue;
-                };
-                let answer = self.correction(&row, &theirs)?;
-                let Some(rating) = answer
-                    .as_ref()
-                    .map(|_| Rating::Bad)
-                    .or(unchanged.filter(|_| row.status == TaskStatus::Succeeded))
-                else {
-                    continue;
-                };
-                let answer = answer.filter(|answer| {
-                    lesson_text(None, Some(answer))
-                        .inspect_err(|_| {
-                            notices::notice(&format!(
-                                "warning: the correction of {} is too long for a lesson, so it is only rated",
-                                words::name(&row.label)
-                            ));
-                        })
-                        .is_ok()
-                });
-                verdicts.push((
-                    row.label,
-                    job_id,
-                    JobVerdict {
-                        answer,
-                        ..JobVerdict::on_task(task_id, rating)
-                    },
+                similar
+                    .entry(of_job(&row, resaved))
+                    .and_modify(|rows| rows.push(row));
+            }
+        }
+        self.answers.iter().map(|theirs| {
+  let rows = similar.entry(of_file(theirs, resaved)).or_default();
+  let exact = rows.iter().position(|row| of_job(row, text_of) == of_file(theirs, text_of));
+  let only = || rows.first().filter(|first| rows.iter().all(|row| of_job(row, text_of) == of_job(first, text_of))).map(|_| 0);
+  let position = exact.or_else(only).ok_or_else(|| invalid(format!("row {} of the file (`{:.80}`) fits no single row of {job_id}: name a column that is unchanged with `--key`, or the job that wrote the file", theirs.0, of_file(theirs, text_of).join(", "))))?;
+  Ok(rows.remove(position))
+ }).collect()
+    }
+
+    /// Returns each verdict with its row's label and its job. Rows without a change get the rating `unchanged`, if there is one.
+    async fn verdicts(
+        &self,
+        jobs: &dyn JobReads,
+        job_id: JobId,
+        unchanged: Option<Rating>,
+    ) -> Result<Vec<(String, JobId, JobVerdict)>, UserError> {
+        let mut verdicts = Vec::new();
+        for (row, theirs) in self.originals(jobs, job_id).await?.into_iter().zip(&self.answers) {
+            let mut answer = self.correction(&row, theirs)?;
+            let rating = answer
+                .as_ref()
+                .map(|_| Rating::Bad)
+                .or(unchanged.filter(|_| row.status == TaskStatus::Succeeded));
+            let Some((rating, (job_id, task_id))) = rating.zip(row.task) else {
+                continue;
+            };
+            if answer
+                .take_if(|answer| lesson_text(None, Some(answer)).is_err())
+                .is_some()
+            {
+                notices::notice(&format!(
+                    "warning: the correction of {} is too long for a lesson, so it is only rated",
+                    words::name(&row.label)
                 ));
             }
+            verdicts.push((
+                row.label,
+                job_id,
+                JobVerdict {
+                    answer,
+                    ..JobVerdict::on_task(task_id, rating)
+                },
+            ));
         }
         // Equal rows may share a task, and then a correction must have the last word.
         verdicts.sort_by_key(|(.., verdict)| verdict.rating == Rating::Bad);
-        match self.answers.values().flatten().map(|row| row.0).min() {
-            Some(number) => Err(invalid(format!(
-                "row {number} of the file is not a row of {job_id}: change only the answers, or name the job that wrote the file"
-            ))),
-            None => Ok(verdicts),
-        }
+        Ok(verdicts)
     }
 
     /// Returns the fields that a person has changed, as the right answer.
     fn correction(&self, row: &RowResult, theirs: &TableRow) -> Result<Option<String>, UserError> {
         let mut changes = Vec::new();
-        for ((field, before), after) in self.layout.fields.iter().zip(&row.output).zip(&theirs.1) {
-            let text = after.text();
-            if before.agrees_with(after) || identity([before]) == identity([after]) {
+        for ((field, before), after) in self
+            .layout
+            .fields
+            .iter()
+            .zip(&row.output)
+            .zip(&theirs.1[self.identifying.len()..])
+        {
+            let text = text_of(after);
+            let is_free_text = field.choices.is_empty() && matches!(before, Cell::Text(_));
+            let has_lost_zeros = text.len() < text_of(before).len() && resaved(before) == resaved(after);
+            if text == text_of(before) || has_lost_zeros || !is_free_text && before.agrees_with(after) {
                 continue;
             }
             let choice = field
                 .choices
                 .iter()
-                .find(|choice| choice.eq_ignore_ascii_case(text));
-            if choice.is_none() && !field.choices.is_empty() {
-                return Err(invalid(format!(
-                    "row {} of the file has `{text:.80}` as `{}`: expected one of {:.400}",
-                    theirs.0,
-                    field.name(),
-                    field.choices.join(", ")
-                )));
-            }
-            changes.push(format!(
-                "{} = {}",
-                field.name(),
-                json!(choice.map_or(text, String::as_str))
-            ));
+                .find(|choice| choice.eq_ignore_ascii_case(&text));
+            let expected = match before.value() {
+                _ if choice.is_none() && !field.choices.is_empty() => {
+                    format!("one of {:.400}", field.choices.join(", "))
+                }
+                Value::Bool(truth) if !Cell::from(json!(!truth)).agrees_with(after) => {
+                    "true or false".to_owned()
+                }
+                Value::Number(_) if !text.contains(char::is_numeric) => "a number".to_owned(),
+                _ => {
+                    changes.push(format!("{} = {}", field.name(), json!(choice.unwrap_or(&text))));
+                    continue;
+                }
+            };
+            return Err(invalid(format!(
+                "row {} of the file has `{text:.80}` as `{}`: expected {expected}",
+                theirs.0,
+                field.name()
+            )));
         }
         Ok((!changes.is_empty()).then(|| changes.join(", ")))
     }
 }
 
-/// Returns cells in a form that a spreadsheet does not change by opening and saving them.
-fn identity<'a>(cells: impl IntoIterator<Item = &'a Cell>) -> Vec<String> {
-    cells
-        .into_iter()
-        .map(|cell| {
-            let text = unescaped(cell.text()).split_whitespace().collect::<String>();
-            let number = text
-                .parse::<f64>()
-                .ok()
-                .filter(|_| text.len() <= f64::DIGITS as usize);
-            number.map_or(text, |number| number.to_string())
-        })
-        .collect()
+fn text_of(cell: &Cell) -> String {
+    unescaped(cell.text())
+        .split_whitespace()
+        .collect::<Vec<_>>()
+        .join(" ")
+}
+
+/// Returns a cell in a form that a spreadsheet does not change by opening and saving it.
+fn resaved(cell: &Cell) -> String {
+    let text = text_of(cell).to_lowercase();
+    text.parse::<f64>().map_or(text, |number| number.to_string())
 }

@@ -15,7 +15,7 @@ use anthill_contracts::id::{JobId, is_name};
 use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::{Condition, Constant, NodeKind, PlanNode};
-use anthill_contracts::job::spec::{InputSpec, JobSpec, Quality};
+use anthill_contracts::job::spec::{InputSpec, JobSpec, Quality, WorkSpec};
 use anthill_contracts::job::workspace::WorkspaceSpec;
 use anthill_contracts::ports::colony::JobReads;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
@@ -83,6 +83,13 @@ pub async fn record(
             format!("the journal of {job_id} does not start with the job's submission"),
         )
     })?;
+    if spec.rows.is_some() {
+        return Err(UserError::new(
+            &codes::USAGE,
+            "a job with `rows` cannot be recorded: score its table with `--expected` instead",
+        )
+        .into());
+    }
     let ran_on = match &spec.bundle {
         Some(BundleRef::Kept { name, .. }) => name.clone(),
         _ => String::new(),
@@ -96,6 +103,9 @@ pub async fn record(
         return Err(UserError::new(&codes::USAGE, message).into());
     }
     let mut spec = JobSpec::clone(spec);
+    if std::mem::take(&mut spec.work.default_answer_limit) {
+        spec.work.omits_answer_limit = WorkSpec::default().omits_answer_limit;
+    }
     if !places.is_empty() {
         job_file::place_inputs(&mut spec, Path::new(""), places)?;
     }

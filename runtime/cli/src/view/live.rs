@@ -110,10 +110,14 @@ impl Live {
             bar.set_position(node.ended());
             bar.set_message(beside(node));
         }
-        let mut foot = vec![words::cost(&progress.spent())];
-        if progress.rows().is_none() {
-            foot[0].insert_str(0, &format!("{} running, ", progress.running()));
-        }
+        let mut foot = vec![match progress.rows() {
+            Some(_) => words::cost(&progress.spent()),
+            None => format!(
+                "{} running, {}",
+                progress.running(),
+                words::cost(&progress.spent())
+            ),
+        }];
         let calls = progress.calls();
         for (count, state) in [
             (calls.waiting, "waiting for approval"),
@@ -122,7 +126,7 @@ impl Live {
             foot.extend((count > 0).then(|| format!("{} {state}", words::count(count))));
         }
         let saved = progress.saved();
-        if !saved.is_zero() {
+        if !saved.is_zero() && progress.rows().is_none() {
             foot.push(format!("reuse saved {}", words::cost(&saved)));
         }
         if nodes.len() > BARS_MAX {

@@ -517,7 +517,7 @@ fn end_of(state: &JobState, task_id: TaskId) -> Option<TaskEnd> {
     let node = NodeProgress::of(node, &state.nodes[index]);
     Some(TaskEnd {
         task: name_of(state, task_id),
-        position: (node.ended(), node.total),
+        position: (node.ended(), state.table().map_or(node.total, |_| Some(1))),
         status: task.status,
         reused: task.reused.is_some(),
         reason: task.reason,
@@ -541,6 +541,7 @@ fn name_of(state: &JobState, task_id: TaskId) -> String {
     };
     let item = state.tasks.get(&task_id).and_then(|task| task.item.as_ref());
     match item {
+        Some(item) if state.table().is_some() => words::name(&item.label).into_owned(),
         Some(item) => format!("{} {}", node.id, words::name(&item.label)),
         None => node.id.clone(),
     }

@@ -91,13 +91,17 @@ pub(super) fn description(table: &StoredTable) -> String {
         .iter()
         .map(|(name, _)| words::name(name))
         .collect();
-    let titles = match table.layout.header.titles as u64 {
-        0 => String::new(),
-        titles => format!(" below {}", counted(titles, "title line")),
-    };
+    let warnings: String = table
+        .layout
+        .header
+        .warnings
+        .iter()
+        .flat_map(|warning| ["; ", warning])
+        .collect();
     format!(
-        "{}{titles}; the agent gets {}",
+        "{}; the agent gets {}{}",
         counted(table.rows_in_file, "row"),
-        words::shortened(&names.join(", "), 200)
+        words::shortened(&names.join(", "), 200),
+        words::name(&warnings)
     )
 }

@@ -36,6 +36,10 @@ pub struct RowsSpec {
     pub expected: Option<String>,
     /// The sheet of a workbook. Default: the one with the role's columns.
     pub sheet: Option<String>,
+    /// The header's row, such as `"3"`, or its two rows, such as `"1-2"`. Empty rows do not count. Default: detected.
+    pub header: Option<String>,
+    /// The encoding of a text file, such as `windows-1250`. Default: detected.
+    pub encoding: Option<String>,
     /// Run only this many rows, spread evenly over the table.
     pub sample: Option<u64>,
     /// The format of the output. Default: the input's.
@@ -48,6 +52,9 @@ pub struct RowsSpec {
 }
 
 impl RowsSpec {
+    /// The message for a role that is meant for rows, but lacks their front matter.
+    pub const NEEDS_FIELDS: &str = "the role of a table starts with the three lines `---`, `anthill: {fields: {answer: string}}` and `---`";
+
     /// Returns the message for rows that would call a tool that writes, and have no key.
     pub fn needs_key(tool: &str) -> String {
         format!(
@@ -171,6 +178,11 @@ impl OutputField {
 }
 
 impl RowLayout {
+    /// Returns the name of the key column.
+    pub fn key_name(&self) -> Option<&str> {
+        Some(&self.header.columns.get(self.key?)?.name)
+    }
+
     /// Returns the label of a row's task: its key, or its number.
     pub fn label(&self, row: &TableRow) -> String {
         self.key.map_or_else(

@@ -128,6 +128,11 @@ impl Cell {
     /// Whether a cell that a person or a spreadsheet wrote has this one's value. Case and surrounding spaces do not count, nor does the form of a JSON value.
     pub fn agrees_with(&self, other: &Self) -> bool {
         let [own, theirs] = [self, other].map(|cell| cell.text().trim().to_lowercase());
+        if let Self::Number { number, .. } = other
+            && own.parse::<f64>() == number.parse()
+        {
+            return true;
+        }
         let json = |text: &str| serde_json::from_str::<Value>(text).ok();
         own == theirs
             || matches!(self, Self::Json { .. })
@@ -184,8 +189,8 @@ pub struct Column {
 pub struct TableHeader {
     /// The columns.
     pub columns: Vec<Column>,
-    /// The number of title rows above them.
-    pub titles: usize,
+    /// The guesses that were needed to read it.
+    pub warnings: Vec<String>,
     /// The format.
     pub format: TableFormat,
     /// The separator, if it is a CSV file.
@@ -236,6 +241,12 @@ pub struct TableRequest {
     pub columns: Vec<String>,
     /// Its sheet, in a workbook.
     pub sheet: Option<String>,
+    /// The rows of its header, as `N` or `N-M`.
+    pub header: Option<String>,
+    /// The label of its encoding.
+    pub encoding: Option<String>,
+    /// Whether the agent gets the other columns too.
+    pub shows_all: bool,
 }
 
 /// Collects rows in batches, each a body with one line of JSON for a row.

@@ -15,10 +15,12 @@ use crate::limits::{Budget, Result, UNPACKED_BYTES_MAX, damaged, unpacked_max};
 const DAYS_TO_1904: f64 = 1462.0;
 
 pub(crate) fn read_cells(_: &str, bytes: &[u8]) -> Result<Extracted> {
-    let has_merges = workbook::verify(&mut Package::open(
-        bytes,
-        &mut Budget::new(unpacked_max(bytes.len())),
-    )?)?;
+    let mut unpacked = Budget::new(unpacked_max(bytes.len()));
+    let mut package = Package::open(bytes, &mut unpacked)?;
+    let is_uncalculated = package
+        .read("xl/workbook.xml")?
+        .is_some_and(|xml| crate::kind::contains(&xml, b"fullCalcOnLoad=\"1\""));
+    let has_merges = workbook::verify(&mut package)?;
     let mut workbook = Xlsx::new(Cursor::new(bytes)).map_err(damaged)?;
     let mut budget = Budget::new(UNPACKED_BYTES_MAX);
     let mut extracted = Extracted {
@@ -29,6 +31,17 @@ pub(crate) fn read_cells(_: &str, bytes: &[u8]) -> Result<Extracted> {
     sheets.retain(|sheet| sheet.visible == SheetVisible::Visible && sheet.typ == SheetType::WorkSheet);
     for sheet in sheets {
         let mut cells = cells_of(&mut workbook, &sheet.name)?;
+        let formulas = formulas_of(&mut workbook, &sheet.name)?;
+        // Some libraries store 0 for every formula, and leave the calculation to the spreadsheet.
+        let has_placeholders = is_uncalculated
+            && formulas
+                .iter()
+                .all(|at| matches!(cells.get(at), Some(Cell::Number { number, .. }) if number == "0"));
+        for at in formulas {
+            if has_placeholders || !cells.contains_key(&at) {
+                cells.insert(at, Cell::Missing);
+            }
+        }
         let rows: BTreeSet<u32> = cells.keys().map(|(row, _)| *row).collect();
         let columns: BTreeSet<u32> = cells.keys().map(|(_, column)| *column).collect();
         let merges = has_merges
@@ -64,13 +77,17 @@ pub(crate) fn read_cells(_: &str, bytes: &[u8]) -> Result<Extracted> {
     Ok(extracted)
 }
 
-fn cells_of(workbook: &mut Xlsx<Cursor<&[u8]>>, sheet: &str) -> Result<BTreeMap<(u32, u32), Cell>> {
-    let mut cells = BTreeMap::new();
+fn formulas_of(workbook: &mut Xlsx<Cursor<&[u8]>>, sheet: &str) -> Result<Vec<(u32, u32)>> {
+    let mut positions = Vec::new();
     let mut formulas = workbook.worksheet_cells_reader(sheet).map_err(damaged)?;
     while let Some(formula) = formulas.next_formula().map_err(damaged)? {
-        cells.extend((!formula.get_value().is_empty()).then(|| (formula.get_position(), Cell::Missing)));
+        positions.extend((!formula.get_value().is_empty()).then(|| formula.get_position()));
     }
-    drop(formulas);
+    Ok(positions)
+}
+
+fn cells_of(workbook: &mut Xlsx<Cursor<&[u8]>>, sheet: &str) -> Result<BTreeMap<(u32, u32), Cell>> {
+    let mut cells = BTreeMap::new();
     let mut values = workbook.worksheet_cells_reader(sheet).map_err(damaged)?;
     while let Some((value, style)) = values.next_cell_with_style_id().map_err(damaged)? {
         let format = values
@@ -108,10 +125,19 @@ fn days(date: ExcelDateTime) -> f64 {
     }
 }
 
-/// Returns a number as its format shows it, unless that rounds it.
+/// Returns a number as its format shows it, with as many decimals as it needs.
 fn displayed(value: f64, format: &str) -> String {
     let digits = |text: &str| text.replace(|letter: char| !letter.is_ascii_digit(), "");
-    let exact = number::general(value);
+    let exact = if value.fract() == 0.0 {
+        value.to_string()
+    } else {
+        number::general(value)
+    };
+    let by_size = || {
+        let (limit, rest) = format.strip_prefix("[<=")?.split_once(']')?;
+        rest.split(';').nth(usize::from(value > limit.parse().ok()?))
+    };
+    let format = by_size().unwrap_or(format);
     // Postal codes and phone numbers, such as `00000\-0000`.
     let mask = format.replace(['\\', '"'], "");
     let places = mask.matches('0').count();
@@ -129,12 +155,28 @@ fn displayed(value: f64, format: &str) -> String {
             })
             .collect();
     }
-    let shown = number::formatted(value, format);
-    if digits(&shown).contains(digits(&exact).trim_matches('0')) {
-        shown
-    } else {
-        exact
-    }
+    let first = format.split(';').next().unwrap_or(format);
+    let (start, end) = first.split_at(
+        first
+            .find(".0")
+            .map(|at| at + 2)
+            .or_else(|| Some(first.rfind('0')? + 1))
+            .unwrap_or(0),
+    );
+    let finer = (1..16).map(|more| {
+        format!(
+            "{start}{}{}{end}",
+            if start.contains('.') { "" } else { "." },
+            "0".repeat(more)
+        )
+    });
+    let mut shown = [format.to_owned()]
+        .into_iter()
+        .chain(finer)
+        .map(|format| number::formatted(value, &format));
+    shown
+        .find(|shown| digits(shown).contains(digits(&exact).trim_matches('0')))
+        .unwrap_or(exact)
 }
 
 #[cfg(test)]

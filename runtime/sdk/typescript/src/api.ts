@@ -18,7 +18,7 @@ export interface JobSpec {
   /** Required unless the job has `rows`. */
   goal?: string;
   /** A table to run one role on, such as the result of `upload`. */
-  rows?: string | { path: string; role?: string; key?: string; expected?: string; sheet?: string; sample?: number; format?: TableFormat; fresh?: boolean };
+  rows?: string | { path: string; role?: string; key?: string; expected?: string; sheet?: string; header?: string; encoding?: string; sample?: number; format?: TableFormat; fresh?: boolean };
   /** A bundle's name, or that of a role that a worker has declared. */
   bundle?: string;
   model?: string;

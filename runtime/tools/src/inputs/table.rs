@@ -1,6 +1,6 @@
 //! Reads a file as the rows of a job. No cell is changed, and a file that could be misread is rejected.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read as _;
 use std::ops::Range;
 
@@ -50,11 +50,13 @@ fn unreadable(why: &str) -> UserError {
 
 fn of_text(name: &str, bytes: Vec<u8>, request: &TableRequest) -> Table {
     let is_utf8 = str::from_utf8(&bytes).is_ok() && !bytes.iter().take(64).any(|byte| *byte == 0);
-    let encoding = if is_utf8 {
-        Encoding::Utf8
-    } else {
-        sniff(&bytes).map_err(|reason| unreadable(reason.words()))?
+    let encoding = match &request.encoding {
+        Some(label) => anthill_text::encoding::by_label(label)
+            .ok_or_else(|| invalid(format!("unknown encoding `{label}`: save the file as UTF-8")))?,
+        None if is_utf8 => Encoding::Utf8,
+        None => sniff(&bytes).map_err(|reason| unreadable(reason.words()))?,
     };
+    let is_utf8 = encoding == Encoding::Utf8;
     let whole = if is_utf8 {
         String::from_utf8(bytes).ok()
     } else {
@@ -72,6 +74,19 @@ fn of_text(name: &str, bytes: Vec<u8>, request: &TableRequest) -> Table {
         separated::read(name, text, request)?
     };
     has_columns(&header, request)?;
+    if request.encoding.is_none()
+        && !matches!(encoding, Encoding::Utf8 | Encoding::Utf16Le | Encoding::Utf16Be)
+    {
+        let words: Vec<_> = text
+            .split([' ', ',', ';', '\t', '\r', '\n'])
+            .filter(|word| !word.is_ascii())
+            .take(3)
+            .collect();
+        header.warnings.push(format!(
+            "the encoding was guessed, and gives `{:.60}`; if that is wrong, set `--encoding`",
+            words.join(" ")
+        ));
+    }
     header.needs_mark = !is_utf8 || whole.starts_with('\u{feff}');
     Ok((header, batches))
 }
@@ -144,16 +159,42 @@ fn has_text(row: &Result<Vec<Cell>, UserError>) -> bool {
 /// Returns the table in rows that start with titles and a header.
 fn of_grid(mut rows: impl Iterator<Item = Result<Vec<Cell>, UserError>>, request: &TableRequest) -> Table {
     let first: Vec<_> = rows.by_ref().take(SAMPLE_ROWS).collect::<Result<_, _>>()?;
-    let (mut header, end) = find_header(&first, request)?;
+    let (mut header, Range { end, .. }) = find_header(&first, request)?;
+    let names = first[end - 1].clone();
+    let wanted: Vec<usize> = request
+        .columns
+        .iter()
+        .filter_map(|name| header.column(name).ok())
+        .collect();
+    let mut doubts = BTreeMap::new();
     let mut used = header
         .columns
         .iter()
         .rposition(|column| !column.heading.is_empty())
         .map_or(0, |last| last + 1);
     let mut batches = Batches::default();
-    for (number, cells) in (1..).zip(first.into_iter().skip(end).map(Ok).chain(rows)) {
+    for cells in first.into_iter().skip(end).map(Ok).chain(rows) {
+        let number = batches.rows + 1;
         let mut cells = cells?;
+        if cells == names && names.len() > 1 {
+            doubts
+                .entry("follows a repeated header, which was left out")
+                .or_insert(number);
+            continue;
+        }
+        if cells.len() < used {
+            doubts
+                .entry("has fewer cells than the header, perhaps because of a line break outside quotes")
+                .or_insert(number);
+        }
         if cells.contains(&Cell::Missing) {
+            doubts
+                .entry("has a formula without a value, which stays empty")
+                .or_insert(number);
+        }
+        if (0..cells.len())
+            .any(|column| cells[column] == Cell::Missing && (request.shows_all || wanted.contains(&column)))
+        {
             return Err(invalid(format!(
                 "row {number} has a formula without a value: open the file in a spreadsheet and save it"
             )));
@@ -166,7 +207,7 @@ fn of_grid(mut rows: impl Iterator<Item = Result<Vec<Cell>, UserError>>, request
         );
         if used > header.columns.len() {
             return Err(invalid(format!(
-                "row {number} (`{:.40}`) has {used} cells, but the header has {}: put cells that contain the separator in quotes",
+                "row {number} (`{:.40}`) has {used} cells, but the header has {}: put cells that contain the separator in quotes, with no space before them",
                 cells[0].text(),
                 header.columns.len()
             )));
@@ -175,11 +216,19 @@ fn of_grid(mut rows: impl Iterator<Item = Result<Vec<Cell>, UserError>>, request
         batches.push(&TableRow(number, cells))?;
     }
     header.columns.truncate(used);
+    header.warnings.extend(
+        doubts
+            .into_iter()
+            .map(|(doubt, row)| format!("row {row} {doubt}")),
+    );
     Ok((header, batches))
 }
 
-/// Returns the header, and the position of the first row below it. The wanted columns correct a wrong guess.
-fn find_header(first: &[Vec<Cell>], request: &TableRequest) -> Result<(TableHeader, usize), UserError> {
+/// Returns the header, and the positions of its rows. The wanted columns correct a wrong guess.
+fn find_header(
+    first: &[Vec<Cell>],
+    request: &TableRequest,
+) -> Result<(TableHeader, Range<usize>), UserError> {
     let rows: Vec<Vec<String>> = first
         .iter()
         .map(|row| row.iter().map(|cell| cell.text().trim().to_owned()).collect())
@@ -187,30 +236,61 @@ fn find_header(first: &[Vec<Cell>], request: &TableRequest) -> Result<(TableHead
     if rows.iter().any(|row| row.len() > COLUMNS_MAX) {
         return Err(too_wide());
     }
-    let guess = header::find(&rows);
-    let Some([names, rest @ ..]) = rows.get(guess.end - 1..) else {
-        return Err(invalid("it has no rows"));
-    };
-    if request.columns.is_empty() && rest.first().is_some_and(|data| !header::is_header(names, data)) {
-        return Err(invalid(format!(
-            "its first row (`{:.60}`) looks like data: add a header, or name a column in the role",
-            names.join(", ")
-        )));
-    }
     let at = |range: Range<usize>| {
+        let (upper, lower) = rows
+            .get(range.start)
+            .zip(rows.get(range.end - 1))
+            .ok_or_else(|| invalid("it has no rows"))?;
         let header = TableHeader {
-            columns: columns(&rows[range.start], &rows[range.end - 1]),
-            titles: range.start,
+            columns: columns(upper, lower),
             ..TableHeader::default()
         };
-        has_columns(&header, request).map(|()| (header, range.end))
+        has_columns(&header, request).map(|()| (header, range))
     };
-    // Only the next row is tried below the guess: a later match would be data, and the rows above it would be lost.
-    at(guess.clone()).or_else(|error| {
-        (0..rows.len().min(guess.end + 1))
-            .find_map(|row| at(row..row + 1).ok())
+    if let Some(text) = &request.header {
+        let (upper, lower) = text.split_once('-').unwrap_or((text, text));
+        return match (upper.parse::<usize>(), lower.parse()) {
+            (Ok(upper @ 1..SAMPLE_ROWS), Ok(lower)) if (upper..=upper + 1).contains(&lower) => {
+                at(upper - 1..lower)
+            }
+            _ => Err(invalid(
+                "invalid `header`: expected a row such as `3`, or two such as `1-2`",
+            )),
+        };
+    }
+    let guess = header::find(&rows);
+    let looks = |row: usize, like: fn(&[String], &[String]) -> bool| {
+        rows.get(row + 1).is_none_or(|data| like(&rows[row], data))
+    };
+    // Far below the guess, a cell of data might match by chance, and the rows above it would be lost.
+    let others = (0..rows.len().saturating_sub(1))
+        .filter(|row| *row <= guess.end || looks(*row, header::names_numbers));
+    let (mut found, range) = at(guess.clone()).or_else(|error| {
+        others
+            .clone()
+            .map(|row| row..row + 1)
+            .chain(others.map(|row| row..row + 2))
+            .find_map(|range| at(range).ok())
             .ok_or(error)
-    })
+    })?;
+    let last = range.end - 1;
+    if request.columns.is_empty()
+        && !(looks(last, header::is_header) && (range.start == 0 || looks(last, header::names_numbers)))
+    {
+        return Err(invalid(format!(
+            "`{:.60}` may be its header, but looks like data: name a column in the role, or set `--header N`",
+            rows[last].join(", ")
+        )));
+    }
+    let place = if range.len() > 1 {
+        format!("rows {last} and {}", range.end)
+    } else {
+        format!("row {}", range.end)
+    };
+    found.warnings.extend(
+        (last > 0).then(|| format!("the header was found in {place}; if that is wrong, set `--header`")),
+    );
+    Ok((found, range))
 }
 
 fn too_wide() -> UserError {

@@ -97,7 +97,7 @@ pub(super) fn receipt_state(job: &JobState, key: AgentKey) -> Option<&ReceiptSta
 
 /// The model that the receipt of a worker names, or else the one that has taken its task over.
 pub(super) fn routed(job: &JobState, key: AgentKey) -> Option<&ModelName> {
-    if job.rows.submitted.is_some() {
+    if job.rows.has_other_model {
         return None;
     }
     let receipt = receipt_state(job, key).and_then(|state| state.receipt.as_deref());

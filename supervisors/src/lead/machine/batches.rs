@@ -53,16 +53,3 @@ pub(super) fn narrow(spec: &mut JobSpec, job: &JobState, task_id: TaskId) -> Opt
     };
     Some(())
 }
-
-/// Returns the spec under which a task's result is found again. A row that another model has retried counts for the job's first
-/// model, so that the same command does not pay for it again.
-pub(super) fn spec_for_reuse(job: &JobState, task_id: TaskId) -> Option<Arc<JobSpec>> {
-    let is_retried = || {
-        job.tasks[&task_id].base().times > 0 || job.table().is_some_and(|table| matches!(&table.placement, RowPlacement::Batch { earlier, .. } if !earlier.is_empty()))
-    };
-    job.rows
-        .submitted
-        .clone()
-        .filter(|_| is_retried())
-        .or_else(|| job.spec.clone())
-}

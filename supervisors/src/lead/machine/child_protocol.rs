@@ -234,7 +234,7 @@ pub(super) fn opening(
         ..Plan::default()
     };
     let current = job.spec.as_deref()?;
-    let spec = job.rows.submitted.as_deref().unwrap_or(current);
+    let spec = job.rows.first_pass.as_deref().unwrap_or(current);
     let mut spec = JobSpec {
         shape: Shape::Plan,
         plan: Some(plan.clone()),
@@ -276,7 +276,7 @@ pub(super) fn opening(
             author: PARTS_AUTHOR.to_owned(),
         },
     ];
-    events.extend(job.rows.submitted.as_ref().map(|_| JobEvent::RowsRetried {
+    events.extend(job.rows.first_pass.as_ref().map(|_| JobEvent::RowsRetried {
         model: Some(current.model.clone()),
     }));
     events.extend(

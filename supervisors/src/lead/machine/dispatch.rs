@@ -9,6 +9,7 @@ use std::sync::Arc;
 use anthill_actors::agent::{AgentCommand, AgentFailure, AgentKey, AgentKind};
 use anthill_actors::dispatch::{CallIntent, CallOrder, DRAFT_RESULT, edit_note};
 use anthill_contracts::digest::{Blob, Digest};
+use anthill_contracts::id::ToolCallId;
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::bundle::Run;
 use anthill_contracts::job::call::{
@@ -91,6 +92,14 @@ impl<B: Bugs> Lead<B> {
             return self.on_new_call(cx, &call);
         };
         match entry.state {
+            // Another job may have made the write while this one waited for its approval.
+            CallState::Allowed | CallState::Withdrawn
+                if !self.record.inheritance.rows.is_empty()
+                    && entry.edit.is_none()
+                    && let Some(of) = self.inherited(&call) =>
+            {
+                self.replay(cx, &call, of);
+            }
             CallState::Allowed | CallState::Withdrawn => self.decide(cx, &call),
             // The write that it replayed may have been undone since.
             CallState::Replayed if entry.is_earlier => self.on_new_call(cx, &call),
@@ -129,7 +138,7 @@ impl<B: Bugs> Lead<B> {
             }))
         } else if let Some(rival) = self.record.inheritance.rival {
             let why = format!(
-                "{rival} shares this job's writes, and is open or has a write in doubt: let it end or cancel it, and resume this job"
+                "{rival} shares this job's writes, and is open or has a write in doubt: let it end or cancel it, use `anthill effect resolve` for such a write, and resume this job"
             );
             Some(AfterStop::Hold(Box::new(Obstacle::Other(why))))
         } else {
@@ -175,16 +184,8 @@ impl<B: Bugs> Lead<B> {
         if writes && let Some(of) = self.equal_write(from.task_id, intent) {
             return self.replay(cx, call, of);
         }
-        let inherited = self.record.inheritance.call(
-            &self.record.job,
-            from.task_id,
-            intent,
-            || self.is_served(from.task_id),
-            |own| own.replays.is_some() && self.is_of_run(own),
-        );
-        // The policy is evaluated again for a call of a fork.
-        if let Some(found) = inherited.filter(|_| self.ruling(call).decision != Decision::Deny) {
-            return self.replay(cx, call, found.entry.call_id);
+        if let Some(of) = self.inherited(call) {
+            return self.replay(cx, call, of);
         }
         // An agent cannot wear approvers down by asking again.
         let earlier = self.record.job.calls.of_task(from.task_id).find(|entry| {
@@ -201,6 +202,19 @@ impl<B: Bugs> Lead<B> {
             }
             None => self.decide(cx, call),
         }
+    }
+
+    /// Returns the call of another job that answers this one. The policy is evaluated again.
+    fn inherited(&self, call: &Pending<'_>) -> Option<ToolCallId> {
+        let task_id = call.from.task_id;
+        let found = self.record.inheritance.call(
+            &self.record.job,
+            task_id,
+            call.intent,
+            || self.is_served(task_id),
+            |own| own.replays.is_some() && self.is_of_run(own),
+        )?;
+        (self.ruling(call).decision != Decision::Deny).then_some(found.entry.call_id)
     }
 
     /// Evaluates the policy for a call that is about to run, and acts on the result.
@@ -284,7 +298,7 @@ impl<B: Bugs> Lead<B> {
         let entry = job.calls.get(call.intent.call_id);
         let edit = entry.and_then(|entry| entry.edit.as_deref());
         let is_counted = entry.is_some_and(|entry| entry.state == CallState::Prepared);
-        let ruling = self.rules.decide(&CallFacts {
+        let mut ruling = self.rules.decide(&CallFacts {
             tenant: &spec.tenant,
             bundle: &self.roles.bundle().name,
             role: self.role_of(task_id).map_or("", |role| &role.name),
@@ -307,16 +321,22 @@ impl<B: Bugs> Lead<B> {
             .own_step
             .is_some_and(|step| step.effect == StepEffect::Ask);
         if asks && ruling.decision == Decision::Allow {
-            return PolicyRuling::without_rule(Decision::Ask, "its program asks for approval");
+            ruling = PolicyRuling::without_rule(Decision::Ask, "its program asks for approval");
         }
-        if ruling.decision == Decision::Allow
+        if ruling.decision != Decision::Deny
+            && call.effect().writes()
             && self.undone_by(task_id).is_none()
-            && let Some(message) = self
+            && let Some(doubt) = self
                 .record
                 .inheritance
                 .doubt(job, task_id, &call.intent.call.tool)
         {
-            return PolicyRuling::without_rule(Decision::Ask, message);
+            if ruling.decision == Decision::Allow {
+                return PolicyRuling::without_rule(Decision::Ask, doubt);
+            }
+            // An approval that was given without this doubt does not count.
+            ruling.digest = Digest::of(ruling.digest.as_bytes());
+            ruling.message.insert_str(0, &format!("{doubt}; "));
         }
         if ruling.decision == Decision::Allow && self.insists(call) {
             let message = "the agent was told that an earlier attempt or job has made this write, and asks for it again";

@@ -21,7 +21,8 @@ use anthill_contracts::ports::tool::{OwnTool, Repeats};
 use serde_json::Value;
 
 use super::objections::Objections;
-use super::parts::{calls_below, root_of};
+use super::parts::root_of;
+use super::row_history::RowHistory;
 
 /// Empty for a job that neither is nor has a fork. Tasks have the ids that they have in this job.
 #[derive(Debug, Default)]
@@ -41,21 +42,7 @@ pub struct Inheritance {
     /// The parent's task that had a child job, for each task that is served its record.
     pub(super) tasks: BTreeMap<TaskId, TaskId>,
     /// The writes of other jobs for the rows of a table.
-    rows: BTreeMap<TaskId, RowWrites>,
-}
-
-/// The writes that other jobs have made for one row.
-#[derive(Debug, Default)]
-struct RowWrites {
-    /// Their positions.
-    calls: Vec<usize>,
-    /// Their tools.
-    tools: Vec<String>,
-    /// The writes that a newer job has asked for again.
-    confirmed: Vec<ToolCallId>,
-    /// The newest job that made one.
-    writer: Option<JobId>,
-    is_undone: bool,
+    pub(super) rows: RowHistory,
 }
 
 /// A call of another job that has an outcome.
@@ -211,7 +198,9 @@ impl Inheritance {
             .flat_map(|digest| self.with_digest(digest));
         let open =
             equal.filter(|call| call.entry.tool == intent.call.tool && !used.contains(&call.entry.call_id));
-        let open = open.filter(|call| self.rows.is_empty() || call.task_id == Some(root_of(job, task_id)));
+        let open = open.filter(|call| {
+            self.rows.is_empty() || self.rows.is_latest(root_of(job, task_id), call.entry.call_id)
+        });
         // A call that the parent had answered from its own record is no second write.
         let open =
             open.filter(|call| call.entry.replays.is_none_or(|of| self.get(of).is_none()) || is_served());
@@ -220,71 +209,26 @@ impl Inheritance {
 
     /// Returns the reason why a new write may repeat an inherited one with other arguments.
     pub(super) fn doubt(&self, job: &JobState, task_id: TaskId, tool: &str) -> Option<&'static str> {
-        let row = self.rows.get(&root_of(job, task_id));
-        let (positions, used, why): (Vec<_>, BTreeSet<_>, _) = match row {
-            Some(row) => (
-                row.calls.clone(),
-                calls_below(job, root_of(job, task_id))
-                    .filter_map(|own| own.replays)
-                    .collect(),
-                "an earlier job has called this tool for the same row, with other arguments",
-            ),
-            None if self.depends_on_order => (
-                (0..self.calls.len()).collect(),
-                job.calls.entries().iter().filter_map(|own| own.replays).collect(),
-                "the forked job has called this tool with other arguments, which may differ only by the order of changes to a shared artifact",
-            ),
-            None => return None,
+        if !self.depends_on_order {
+            return self.rows.doubt(job, root_of(job, task_id), tool);
+        }
+        let used: BTreeSet<_> = job.calls.entries().iter().filter_map(|own| own.replays).collect();
+        let is_open = |call: &InheritedCall| {
+            call.entry.tool == tool && call.entry.is_in_effect() && !used.contains(&call.entry.call_id)
         };
-        let mut calls = positions.into_iter().map(|position| &self.calls[position].entry);
-        calls
-            .any(|call| call.tool == tool && call.is_in_effect() && !used.contains(&call.call_id))
-            .then_some(why)
+        self.calls.iter().any(is_open).then_some("the forked job has called this tool with other arguments, which may differ only by the order of changes to a shared artifact")
     }
 
-    /// Adds the writes of another job over the same rows, the newest job first. `own` has this job's task for each key.
-    ///
-    /// A row inherits the calls of a tool from the newest job that made any, since older ones may have been overwritten.
-    pub fn add_rows(&mut self, other: &JobState, own: &BTreeMap<&str, TaskId>) {
+    /// Adds the writes of another job over the same rows. `own` has this job's task for each key of the column `key`.
+    pub fn add_rows(&mut self, other: &JobState, key: &str, own: &BTreeMap<&str, TaskId>) {
         let is_unsettled =
             |entry: &LedgerEntry| matches!(entry.state, CallState::Prepared | CallState::InDoubt);
         if other.status == JobStatus::Running || other.calls.entries().iter().any(is_unsettled) {
             self.rival = Some(other.job_id);
         }
-        let mut written = BTreeSet::new();
-        for entry in other.calls.entries() {
-            let key = other
-                .tasks
-                .get(&root_of(other, entry.task_id))
-                .and_then(|task| task.item.as_ref());
-            let Some(&task_id) = key.and_then(|item| own.get(item.label.as_str())) else {
-                continue;
-            };
-            let row = self.rows.entry(task_id).or_default();
-            if entry.state == CallState::Compensated {
-                row.is_undone |= row.writer.is_none_or(|writer| writer == other.job_id);
-            } else if let Some(of) = entry.replays {
-                row.confirmed
-                    .extend((!row.tools.contains(&entry.tool)).then_some(of));
-            } else if entry.is_in_effect()
-                && (!row.tools.contains(&entry.tool) || row.confirmed.contains(&entry.call_id))
-            {
-                row.writer.get_or_insert(other.job_id);
-                row.calls.push(self.calls.len());
-                written.insert((task_id, &entry.tool));
-                self.add(other, entry, &BTreeMap::from([(entry.task_id, task_id)]), None);
-            }
+        for (task_id, entry) in self.rows.add(other, key, own) {
+            self.add(other, entry, &BTreeMap::from([(entry.task_id, task_id)]), None);
         }
-        for (task_id, tool) in written {
-            self.rows.entry(task_id).or_default().tools.push(tool.clone());
-        }
-    }
-
-    /// Whether a job's result for a row is still true: no later job has written for that row, and no write was undone.
-    pub(super) fn is_current(&self, task_id: TaskId, job_id: JobId) -> bool {
-        self.rows
-            .get(&task_id)
-            .is_none_or(|row| !row.is_undone && row.writer.is_none_or(|writer| writer <= job_id))
     }
 
     pub(super) fn get(&self, call_id: ToolCallId) -> Option<&InheritedCall> {

@@ -24,7 +24,6 @@ use anthill_contracts::ports::tool::ToolSpec;
 use anthill_contracts::trace::JobTrace;
 
 use super::assignment::{author_of, covered, inputs, receipt_state, verified_node, verified_subject};
-use super::batches::spec_for_reuse;
 use super::bugs::LeadBugs;
 use super::changes::{self, Owners, outputs_for};
 use super::ladder::refused_work;
@@ -252,7 +251,12 @@ impl<'a> Material<'a> {
         }
         Some(Lookup {
             task_id,
-            spec: spec_for_reuse(self.job, task_id)?,
+            spec: self
+                .job
+                .rows
+                .first_pass
+                .clone()
+                .or_else(|| self.job.spec.clone())?,
             bodies: inputs(self.job, node),
             covered: if item.is_some() {
                 Covered::default()

@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::batches::failures_max;
 use super::messages::Cx;
+use super::parts::{calls_below, nodes_where, root_of, tasks_of};
 use super::{Bugs, Lead};
 
 impl<B: Bugs> Lead<B> {
@@ -28,7 +29,10 @@ impl<B: Bugs> Lead<B> {
     }
 
     /// Reopens the failed rows. Another model also starts the unfinished ones over, unless they have asked for a write.
-    pub(super) fn retry_rows(&mut self, model: Option<ModelName>) {
+    pub(super) fn retry_rows(&mut self, model: Option<&ModelName>) {
+        self.record.emit(JobEvent::RowsRetried {
+            model: model.cloned(),
+        });
         let job = &self.record.job;
         let is_due = |task_id: &TaskId| {
             let task = &job.tasks[task_id];
@@ -36,7 +40,7 @@ impl<B: Bugs> Lead<B> {
                 || model.is_some()
                     && task.has_begun()
                     && !task.status.is_terminal()
-                    && job.calls.of_task(*task_id).all(|call| !call.effect.writes())
+                    && calls_below(job, *task_id).all(|call| !call.effect.writes())
         };
         for task_id in job
             .nodes
@@ -49,11 +53,10 @@ impl<B: Bugs> Lead<B> {
         {
             self.record.release_all(task_id);
             self.reopening().reopen(task_id, None);
-            if let Some(model) = model.clone() {
+            if let Some(model) = model.cloned() {
                 self.record.emit(JobEvent::ModelChosen { task_id, model });
             }
         }
-        self.record.emit(JobEvent::RowsRetried { model });
     }
 
     /// Pauses a job whose first rows have all failed for the same reason.
@@ -89,18 +92,25 @@ impl<B: Bugs> Lead<B> {
     /// Whether a task may take an earlier result.
     pub(super) fn may_reuse(&self, task_id: TaskId, memo: &Memo) -> bool {
         let rows = self.record.job.spec.as_ref().and_then(|spec| spec.rows.as_ref());
-        rows.is_none_or(|rows| !rows.fresh && self.record.inheritance.is_current(task_id, memo.job_id))
+        rows.is_none_or(|rows| !rows.fresh && self.record.inheritance.rows.is_current(task_id, memo.job_id))
     }
 
-    /// Whether a row's answer follows a failed tool call, so that the next run should try again.
+    /// Whether a row's answer follows a failed tool call, also of a subtask, so that the next run should try again.
     pub(super) fn is_doubtful_row(&self, task_id: TaskId) -> bool {
         let job = &self.record.job;
-        job.table().is_some()
-            && job.tasks.get(&task_id).is_some_and(|task| {
-                task.own_steps()
-                    .iter()
-                    .any(|step| matches!(step.kind, StepKind::Tool { ok: false, .. }))
-            })
+        job.table().is_some() && {
+            let below = nodes_where(job, |node| {
+                node.parent()
+                    .is_some_and(|parent| root_of(job, parent) == task_id)
+            });
+            let tasks = tasks_of(job, &below)
+                .into_iter()
+                .chain([task_id])
+                .filter_map(|task_id| job.tasks.get(&task_id));
+            tasks
+                .flat_map(TaskState::own_steps)
+                .any(|step| matches!(step.kind, StepKind::Tool { ok: false, .. }))
+        }
     }
 
     /// Ends a run in which all rows have ended. Its output has only their numbers.

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TaskId};
-use anthill_contracts::job::call::CallCounts;
+use anthill_contracts::job::bundle::Run;
 use anthill_contracts::job::plan::Item;
 use anthill_contracts::job::rows::{ROWS_NODE, RowPlacement, StoredTable};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::table::TableRow;
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::ports::colony::PAGE_ROWS_MAX;
-use anthill_contracts::ports::store::{JobFilter, JobStatus, Store, StoreError};
+use anthill_contracts::ports::store::{JobFilter, Store, StoreError};
 
 use super::{LeadMessage, LeadShell};
 use crate::lead::fork::Parent;
@@ -32,8 +32,18 @@ impl LeadShell {
         let loading = async move {
             let items = items(&*ports.store, &table).await?;
             let mut writes = None;
-            if table.placement == RowPlacement::Own && table.layout.key.is_some() && !spec.draft {
-                let mut inheritance = writes_of_others(&*ports.store, (job_id, &spec), &items).await?;
+            let bundle = ports.roles.bundle();
+            let may_write = bundle.tools.values().any(|tool| tool.effect.writes())
+                || bundle
+                    .roles
+                    .values()
+                    .any(|role| matches!(role.run, Run::Worker(_) | Run::Program(_)));
+            if let Some(key) = table
+                .layout
+                .key_name()
+                .filter(|_| may_write && table.placement == RowPlacement::Own && !spec.draft)
+            {
+                let mut inheritance = writes_of_others(&*ports.store, (job_id, &spec), key, &items).await?;
                 Parent::identify_calls(&*ports.store, &ports.roles, &mut inheritance).await?;
                 writes = Some(Arc::new(inheritance));
             }
@@ -99,6 +109,7 @@ async fn items(store: &dyn Store, table: &StoredTable) -> Result<Vec<Arc<Item>>,
 async fn writes_of_others(
     store: &dyn Store,
     (job_id, spec): (JobId, &JobSpec),
+    key: &str,
     items: &[Arc<Item>],
 ) -> Result<Inheritance, StoreError> {
     let tasks: BTreeMap<&str, TaskId> = (0..)
@@ -124,11 +135,10 @@ async fn writes_of_others(
         };
         filter.before = Some(last.job_id);
         for row in page {
-            let may_have_written = row.status == JobStatus::Running || row.effects != CallCounts::default();
-            if row.name == spec.name && row.job_id != job_id && !row.draft && may_have_written {
+            if row.name == spec.name && row.job_id != job_id && !row.draft && !row.job_id.is_child() {
                 let other = fold(store, row.job_id).await?;
                 if other.table().is_some_and(|table| table.layout.key.is_some()) {
-                    inheritance.add_rows(&other, &tasks);
+                    inheritance.add_rows(&other, key, &tasks);
                 }
             }
         }

@@ -18,8 +18,11 @@ use crate::knowledge::signal::EvidenceClass;
 pub struct RowsState {
     /// The number of times that failed rows were retried.
     pub retries: u32,
-    /// The specification as it was submitted, if a retry has changed its model.
-    pub submitted: Option<Arc<JobSpec>>,
+    /// Whether a retry has changed the model.
+    pub has_other_model: bool,
+    /// The specification under which all rows have run, if another model now retries the failed ones. Their results count for
+    /// that specification, so that the same command does not pay for them again.
+    pub first_pass: Option<Arc<JobSpec>>,
     of_children: RowCounts,
 }
 
@@ -97,7 +100,10 @@ impl JobState {
         self.retry_due = false;
         self.rows.retries += 1;
         if let Some((spec, model)) = self.spec.as_mut().zip(model) {
-            self.rows.submitted.get_or_insert_with(|| Arc::clone(spec));
+            self.rows.has_other_model = true;
+            if self.job_id.is_child() || self.nodes.first().is_some_and(super::NodeState::is_complete) {
+                self.rows.first_pass.get_or_insert_with(|| Arc::clone(spec));
+            }
             Arc::make_mut(spec).use_only(model.clone());
         }
     }

@@ -29,6 +29,7 @@ pub(super) async fn results(wall: &Wall, job_id: JobId, batch: usize) -> Result<
         .get(batch)
         .ok_or_else(|| invalid(format!("{job_id} has no batch {batch}")))?;
     let layout = table.layout.clone();
+    let is_cancelled = job.row().await?.status.is_terminal();
     let mut tasks = HashMap::new();
     let mut outputs: HashMap<Digest, Vec<Cell>> = HashMap::new();
     for (job_id, task) in tasks_of(wall, &job, table, batch).await? {
@@ -49,7 +50,15 @@ pub(super) async fn results(wall: &Wall, job_id: JobId, batch: usize) -> Result<
             )
         });
     Ok(BatchResults {
-        rows: results.collect(),
+        rows: results
+            .map(|row| match row.status {
+                TaskStatus::Pending if is_cancelled => RowResult {
+                    status: TaskStatus::Cancelled,
+                    ..row
+                },
+                _ => row,
+            })
+            .collect(),
         format: rows.format.unwrap_or(layout.header.format),
         next: Some(batch + 1).filter(|next| *next < table.batches.len()),
         layout,

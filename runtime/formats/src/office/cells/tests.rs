@@ -13,10 +13,13 @@ fn numbers_are_shown_as_formatted_but_never_rounded_and_merged_cells_fill_their_
         (123.0, "00000", "00123"),
         (12_345.0, "000\\-000", "012-345"),
         (0.125, "0.00", "0.125"),
-        (0.5, "0%", "50%"),
+        (1.255, "0%", "125.5%"),
+        (19.999, "$0.00", "$19.999"),
+        (1234.0, "[<=99999]00000;00000-0000", "01234"),
+        (1_234_567_890_123_456.0, "General", "1234567890123456"),
         (45_000.0, "dd.mm.yy", "2023-03-15"),
     ];
-    sheet.merge_range(0, 0, 4, 0, " a\n b", &Format::new())?;
+    sheet.merge_range(0, 0, 7, 0, " a\n b", &Format::new())?;
     for (row, (number, format, _)) in (0..).zip(cases) {
         sheet.write_number_with_format(row, 1, number, &Format::new().set_num_format(format))?;
     }
@@ -42,5 +45,18 @@ fn numbers_are_shown_as_formatted_but_never_rounded_and_merged_cells_fill_their_
         ]
     });
     assert_eq!(rows, expected);
+    Ok(())
+}
+
+#[test]
+fn a_formula_that_nothing_has_calculated_has_no_value() -> Result<(), XlsxError> {
+    let mut workbook = Workbook::new();
+    workbook.add_worksheet().write_formula(0, 0, "=1+1")?;
+    assert_eq!(
+        read_cells("", &workbook.save_to_buffer()?)
+            .expect("it is read")
+            .text,
+        "[null]\n"
+    );
     Ok(())
 }

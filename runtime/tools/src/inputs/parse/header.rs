@@ -17,7 +17,7 @@ pub(in crate::inputs) fn find(rows: &[Vec<String>]) -> Range<usize> {
 }
 
 /// Returns the number of cells up to the last one with text.
-pub(in crate::inputs) fn extent(row: &[String]) -> usize {
+fn extent(row: &[String]) -> usize {
     row.iter()
         .rposition(|cell| !cell.is_empty())
         .map_or(0, |last| last + 1)
@@ -65,18 +65,25 @@ fn has_groups(groups: &[String], names: &[String], data: &[String]) -> bool {
     let is_title = span.is_some_and(|span| extent(groups) == span + 1)
         && !groups[0].is_empty()
         && pairs().all(|(group, name)| group.is_empty() || !name.is_empty() && group != name);
-    let is_long = |cell: &String| cell.split_whitespace().count() > 3;
-    let differs = names.iter().zip(data).any(|(name, cell)| {
-        !name.is_empty() && (is_number(cell) || is_free_text(cell) || is_long(cell) && !name.contains(' '))
-    });
-    let is_numbered = names
-        .iter()
-        .zip(data)
-        .any(|(name, cell)| !name.contains(char::is_numeric) && is_number(cell));
+    // A column without a group has its name above, and a group has a gap there.
+    let is_staggered = pairs().any(|(group, name)| group.is_empty() && !name.is_empty())
+        && pairs().zip(data).any(|((group, name), cell)| {
+            !group.is_empty() && (name.is_empty() || name == group) && !cell.is_empty()
+        });
     span.is_some()
         && !is_title
-        && (differs || is_numbered)
+        && (is_staggered || names_numbers(names, data))
         && !pairs().any(|(group, name)| is_number(group) || is_value(name))
+}
+
+/// Whether a row has a word above a number or an address, which a row of data hardly has.
+pub(in crate::inputs) fn names_numbers(names: &[String], data: &[String]) -> bool {
+    names.iter().zip(data).any(|(name, cell)| {
+        !name.is_empty()
+            && !name.contains(char::is_numeric)
+            && !is_free_text(name)
+            && (is_number(cell) || is_free_text(cell) && !cell.contains(' '))
+    })
 }
 
 /// Whether the first row labels the columns. A label above a number is evidence for it. A sentence, an address, or a

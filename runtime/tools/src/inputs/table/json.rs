@@ -19,7 +19,7 @@ pub(super) fn read(name: &str, text: &str) -> Table {
         }
         [_] if name.to_lowercase().rsplit('.').next() == Some("json") => {
             return Err(invalid(
-                "it is one JSON object: expected an array of objects, or one object on each line",
+                "it is one JSON object: expected an array of objects, as pandas writes with `orient=\"records\"`, or one object on each line",
             ));
         }
         _ => {}

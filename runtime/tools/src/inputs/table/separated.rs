@@ -1,5 +1,7 @@
 //! The rows of a CSV or TSV file.
 
+use std::collections::BTreeSet;
+
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::table::{Cell, TableFormat, TableRequest, invalid};
 
@@ -36,12 +38,12 @@ pub(super) fn read(name: &str, whole: &str, request: &TableRequest) -> Table {
         )
         .take(SAMPLE_ROWS)
         .filter_map(Result::ok);
-        let (header, _) = find_header(&rows.collect::<Vec<_>>(), request).ok()?;
-        Some((header.columns.len() == 1, header.titles))
+        let (header, range) = find_header(&rows.collect::<Vec<_>>(), request).ok()?;
+        Some((header.columns.len() == 1, range.start))
     };
     let others = DELIMITERS
         .into_iter()
-        .filter(|_| declared.is_none() && !request.columns.is_empty());
+        .filter(|_| declared.is_none() && (!request.columns.is_empty() || request.header.is_some()));
     let best = [guess]
         .into_iter()
         .chain(others)
@@ -65,7 +67,16 @@ pub(super) fn read(name: &str, whole: &str, request: &TableRequest) -> Table {
     };
     // Many programs write tabs, or a single column, without any quoting.
     let (mut header, batches) = read(true).or_else(|error| {
-        if [b'\t', NONE].contains(&separator) {
+        let widths = rows(
+            text,
+            Dialect {
+                separator,
+                has_quotes: false,
+            },
+        )
+        .flatten()
+        .map(|row| row.len());
+        if [b'\t', NONE].contains(&separator) && widths.collect::<BTreeSet<_>>().len() == 1 {
             read(false)
         } else {
             Err(error)

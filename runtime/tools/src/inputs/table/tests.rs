@@ -6,7 +6,7 @@ use super::*;
 fn read(name: &str, bytes: impl Into<Vec<u8>>, wanted: &str) -> String {
     let request = TableRequest {
         columns: wanted.split_terminator('+').map(str::to_owned).collect(),
-        sheet: None,
+        ..TableRequest::default()
     };
     let (header, batches) = match of_text(name, bytes.into(), &request) {
         Ok(table) => table,
@@ -96,6 +96,21 @@ fn the_header_is_found_and_no_row_is_lost() {
             "text",
             "id|text/1|\"Hi\" she said/2|\"open",
         ),
+        (
+            "name,,text\nAnn,Lee,Thanks\nBob,Ray,I was charged twice",
+            "",
+            "name|column 2|text/Ann|Lee|Thanks/Bob|Ray|I was charged twice",
+        ),
+        (
+            "name,From,,To,\n,city,land,city,land\nJo,A,B,C,D",
+            "name",
+            "name|From city|From land|To city|To land/Jo|A|B|C|D",
+        ),
+        (
+            "Account,123\nFrom,2024-01-01\n\nid,text\n1,a\nid,text\n2,b",
+            "text",
+            "id|text/1|a/2|b",
+        ),
         ("a,b,\r1,2,\r3\r", "a", "a|b/1|2/3|"),
         ("a,b\n1,\"x\\\"\",y\"", "a", "a|b/1|x\\\",y"),
     ] {
@@ -127,6 +142,8 @@ fn a_file_that_could_be_misread_is_rejected_with_the_cause() {
         ("a.csv", "text,text\na,b", "text", "several columns"),
         ("a.csv", "1,Jo\n2,Al", "", "looks like data"),
         ("a.csv", "", "", "no rows"),
+        ("a.csv", "text\nhello, world\nfoo, bar", "", "--header"),
+        ("a.tsv", "a\tb\n1\t\"x\" y\n2\t\"c\nd\"", "b", "line 2"),
         ("a.json", "{\"rows\": []}", "", "one JSON object"),
         ("a.jsonl", "{}\n{", "", "line 2"),
         ("a.json", "[{}, 1]", "", "row 2"),
@@ -141,4 +158,29 @@ fn a_file_that_could_be_misread_is_rejected_with_the_cause() {
         let error = read(name, file, wanted);
         assert!(error.contains(cause), "{error:.200}");
     }
+}
+
+#[test]
+fn each_guess_is_reported_and_can_be_overridden() {
+    let read = |request| {
+        of_text("a.csv", b"Title\nid,prosz\xea\n1,a\n2,b\n3".to_vec(), &request)
+            .expect("a table")
+            .0
+    };
+    let warnings = read(TableRequest::default()).warnings.concat();
+    assert!(
+        ["--header", "--encoding", "row 3 has fewer"]
+            .iter()
+            .all(|part| warnings.contains(part)),
+        "{warnings}"
+    );
+    let header = read(TableRequest {
+        header: Some("2".into()),
+        encoding: Some("cp1250".into()),
+        ..TableRequest::default()
+    });
+    assert_eq!(
+        (header.columns[1].name.as_str(), header.warnings.len()),
+        ("proszę", 1)
+    );
 }

@@ -1,0 +1,137 @@
+//! The writes that other jobs have made for the rows of a table.
+//!
+//! Only the last job that wrote for a row describes the world, since it may have reversed earlier writes. So its writes answer equal
+//! calls, and every other sign of an earlier write needs a person.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anthill_contracts::id::{JobId, TaskId, ToolCallId};
+use anthill_contracts::job::call::CallState;
+use anthill_contracts::job::state::{JobState, LedgerEntry};
+use anthill_contracts::ports::clock::Timestamp;
+
+use super::parts::{calls_below, root_of};
+
+/// The history of each row, by its task in this job.
+#[derive(Debug, Default)]
+pub(super) struct RowHistory {
+    writes: BTreeMap<TaskId, Vec<RowWrite>>,
+    /// The jobs that were read, and those whose results they had reused.
+    jobs: BTreeSet<JobId>,
+    reused_from: BTreeMap<TaskId, BTreeSet<JobId>>,
+    undone: BTreeSet<ToolCallId>,
+    has_other_key: bool,
+}
+
+/// A write that a job has made, or has had answered from the record.
+#[derive(Debug)]
+struct RowWrite {
+    job_id: JobId,
+    original: ToolCallId,
+    tool: String,
+    sent_at: Option<Timestamp>,
+}
+
+impl RowHistory {
+    pub(super) fn is_empty(&self) -> bool {
+        self.jobs.is_empty()
+    }
+
+    /// Adds a job, and returns its writes in effect with their rows.
+    pub(super) fn add<'a>(
+        &mut self,
+        other: &'a JobState,
+        key: &str,
+        own: &BTreeMap<&str, TaskId>,
+    ) -> Vec<(TaskId, &'a LedgerEntry)> {
+        self.jobs.insert(other.job_id);
+        if other.table().and_then(|table| table.layout.key_name()) != Some(key) {
+            self.has_other_key |= other.calls.in_effect().next().is_some();
+            return Vec::new();
+        }
+        let row_of = |task_id| {
+            own.get(
+                other
+                    .tasks
+                    .get(&root_of(other, task_id))?
+                    .item
+                    .as_ref()?
+                    .label
+                    .as_str(),
+            )
+            .copied()
+        };
+        for (source, row) in other
+            .tasks
+            .iter()
+            .filter_map(|(task_id, task)| Some((task.reused.as_ref()?.job_id, row_of(*task_id)?)))
+        {
+            self.reused_from.entry(row).or_default().insert(source);
+        }
+        for entry in other.calls.entries() {
+            let is_undone = entry.state == CallState::Compensated;
+            self.undone.extend(is_undone.then_some(entry.call_id));
+            if let Some(row) =
+                row_of(entry.task_id).filter(|_| is_undone || entry.is_in_effect() || entry.replays.is_some())
+            {
+                self.writes.entry(row).or_default().push(RowWrite {
+                    job_id: other.job_id,
+                    original: entry.replays.unwrap_or(entry.call_id),
+                    tool: entry.tool.clone(),
+                    sent_at: entry.sent_at.filter(|_| entry.replays.is_none()),
+                });
+            }
+        }
+        other
+            .calls
+            .in_effect()
+            .filter_map(|entry| Some((row_of(entry.task_id)?, entry)))
+            .collect()
+    }
+
+    fn of(&self, row: TaskId) -> impl Iterator<Item = &RowWrite> {
+        self.writes.get(&row).into_iter().flatten()
+    }
+
+    /// Whether the last job that wrote for a row has made or confirmed this write, and it was not undone.
+    pub(super) fn is_latest(&self, row: TaskId, original: ToolCallId) -> bool {
+        let last = self
+            .of(row)
+            .map(|write| (write.sent_at, write.job_id))
+            .max()
+            .map(|(_, job_id)| job_id);
+        !self.undone.contains(&original)
+            && self
+                .of(row)
+                .any(|write| write.original == original && Some(write.job_id) == last)
+    }
+
+    /// Whether a job's result for a row is still true.
+    pub(super) fn is_current(&self, row: TaskId, job_id: JobId) -> bool {
+        self.of(row)
+            .all(|write| write.job_id != job_id || self.is_latest(row, write.original))
+    }
+
+    /// Returns the reason why a row's new write may repeat an earlier one.
+    pub(super) fn doubt(&self, job: &JobState, row: TaskId, tool: &str) -> Option<&'static str> {
+        let is_open = |write: &RowWrite| {
+            write.tool == tool
+                && !self.undone.contains(&write.original)
+                && calls_below(job, row).all(|own| own.replays != Some(write.original))
+        };
+        let is_gone = |source: &JobId| *source != job.job_id && !self.jobs.contains(source);
+        if self.of(row).any(is_open) {
+            Some("an earlier job has called this tool for the same row")
+        } else if self
+            .reused_from
+            .get(&row)
+            .is_some_and(|sources| sources.iter().any(is_gone))
+        {
+            Some("a job that has been deleted since ran this row, and may have made this write")
+        } else {
+            self.has_other_key.then_some(
+                "an earlier job of this name wrote under another key column, perhaps for the same row",
+            )
+        }
+    }
+}
