@@ -322,3 +322,11 @@ fn a_correction_reaches_its_own_row_among_similar_keys() {
     assert_eq!(correct("1.10,icecream").json()["corrected"], 1);
     assert_eq!(correct("01.1,x").exit(), Some(2));
 }
+
+#[test]
+fn a_cancelled_job_keeps_the_errors_of_its_rows() {
+    let team = table(&numbered(2, |row| row == 2), echo);
+    assert_eq!(run(&team, RUN).exit(), Some(3));
+    run(&team, "job cancel label").ok();
+    assert_eq!(run(&team, "job rows label").ok(), output(&team));
+}

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use anthill_contracts::codes;
+use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_daemon::results::{DEFAULT_FOLDERS, ResultFile};
 
@@ -54,7 +55,15 @@ pub async fn write(folder: &Path, files: &[ResultFile]) -> Result<Vec<PathBuf>, 
     Ok(written)
 }
 
-fn refused(folder: &Path, error: &io::Error) -> UserError {
+/// Returns the name and the hash of each file.
+pub(crate) fn contents(files: &[ResultFile]) -> Vec<(String, Digest)> {
+    files
+        .iter()
+        .map(|(name, bytes)| (name.clone(), Digest::of(bytes)))
+        .collect()
+}
+
+pub(crate) fn refused(folder: &Path, error: &io::Error) -> UserError {
     UserError::new(
         &codes::OUTPUT_NOT_WRITABLE,
         format!(

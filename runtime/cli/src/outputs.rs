@@ -137,6 +137,15 @@ impl Outputs {
     /// Sees that these files replace nothing that must stay, and remembers them as written, before they are: a process
     /// may be killed in between, and what it has written is no document either way.
     pub async fn announce(&self, target: &Target, files: &[ResultFile]) -> Result<(), Failure> {
+        self.announce_contents(target, &export::contents(files)).await
+    }
+
+    /// The same for files that are known by their hashes.
+    pub(crate) async fn announce_contents(
+        &self,
+        target: &Target,
+        files: &[(String, Digest)],
+    ) -> Result<(), Failure> {
         self.change(|record| record.announce(target, files)).await
     }
 
@@ -272,9 +281,9 @@ impl Record {
     }
 
     /// Takes in files that are about to be written, where they replace nothing that must stay.
-    fn announce(&mut self, target: &Target, files: &[ResultFile]) -> Result<(), UserError> {
-        let contents: Vec<Digest> = files.iter().map(|(_, bytes)| Digest::of(bytes)).collect();
-        for ((name, _), content) in files.iter().zip(&contents) {
+    fn announce(&mut self, target: &Target, files: &[(String, Digest)]) -> Result<(), UserError> {
+        let contents: Vec<Digest> = files.iter().map(|(_, content)| *content).collect();
+        for (name, content) in files {
             // Nothing is lost where the same stands there already.
             let is_there =
                 record::content(&target.folder.join(name)).is_ok_and(|there| there == Some(*content));

@@ -32,6 +32,7 @@ use anthill_contracts::ports::sources::Listing;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
 use serde_json::{Value, json};
 
+use self::table::TableOutput;
 use crate::call::Call;
 use crate::call_answer::CallAnswer;
 use crate::config::Config;
@@ -398,7 +399,7 @@ impl<'a> Session<'a> {
         files.push(report::of(
             (row, &effects),
             spec.bundle.as_ref(),
-            (target.asked, &files),
+            (target.asked, &export::contents(&files)),
         )?);
         // The other files keep their positions in the summary.
         files.sort_by_key(|(name, _)| *name == results::items_name(&row.name));
@@ -465,15 +466,10 @@ impl<'a> Session<'a> {
         if row.status != JobStatus::Succeeded {
             return Ok(false);
         }
-        if let Some((files, _)) = table::files(
-            &*self.place.jobs,
-            row,
-            &*self.spec(row.job_id).await?,
-            target.asked,
-        )
-        .await?
+        if let Some(table) =
+            TableOutput::of(&*self.place.jobs, row, &*self.spec(row.job_id).await?, target).await?
         {
-            return Ok(!results::holds(&target.folder, &files[..1]));
+            return Ok(!table.is_in(target));
         }
         let files = self.files(row, target).await?;
         Ok(files.is_some_and(|(_, files)| !results::holds(&target.folder, &files)))
@@ -543,15 +539,8 @@ impl<'a> Session<'a> {
     /// Writes the result to its folder, where there is one.
     async fn export(&mut self, row: &JobRow, target: &Target) -> Result<Option<ResultSummary>, Failure> {
         let spec = self.spec(row.job_id).await?;
-        if let Some((files, rows)) = table::files(&*self.place.jobs, row, &spec, target.asked).await? {
-            self.outputs.announce(target, &files).await?;
-            let mut result = ResultSummary::other(
-                export::write(&target.folder, &files).await?,
-                Vec::new(),
-                row.status,
-            );
-            result.rows = Some(rows);
-            return Ok(Some(result));
+        if let Some(table) = TableOutput::of(&*self.place.jobs, row, &spec, target).await? {
+            return table.write(&self.outputs, target, row.status).await.map(Some);
         }
         let Some((body, files)) = self.files(row, target).await? else {
             return Ok(None);

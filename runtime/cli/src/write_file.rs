@@ -95,6 +95,18 @@ pub async fn whole(target: &Path, bytes: &[u8]) -> Result<Written, Failure> {
     Ok(Written::ToFile)
 }
 
+/// Like [`whole`], with the content of a file that may not fit in memory.
+pub(crate) async fn copy(target: &Path, mut content: File) -> Result<(), Failure> {
+    let failed = |error| full(target, &error);
+    io::Seek::rewind(&mut content).map_err(failed)?;
+    if let Ok(Place::File(path, old)) = place(target) {
+        return Ok(replace(&path, old.as_ref(), content).map_err(failed)?);
+    }
+    let mut bytes = Vec::new();
+    io::copy(&mut content, &mut bytes).map_err(failed)?;
+    whole(target, &bytes).await.map(drop)
+}
+
 /// Follows links to what stands at a target.
 fn place(target: &Path) -> io::Result<Place> {
     if target.as_os_str() == STANDARD_OUTPUT {
@@ -171,7 +183,7 @@ fn folder_of(path: &Path) -> &Path {
 }
 
 /// Puts a new file in the place of the old one.
-fn replace(path: &Path, old: Option<&Metadata>, bytes: &[u8]) -> io::Result<()> {
+fn replace(path: &Path, old: Option<&Metadata>, mut content: impl io::Read) -> io::Result<()> {
     let folder = folder_of(path);
     let mut builder = tempfile::Builder::new();
     builder.prefix(".anthill-").suffix(".part");
@@ -187,7 +199,7 @@ fn replace(path: &Path, old: Option<&Metadata>, bytes: &[u8]) -> io::Result<()> 
     let mut draft = builder
         .tempfile_in(folder)
         .map_err(|error| without_name(&error))?;
-    draft.write_all(bytes).map_err(|error| without_name(&error))?;
+    io::copy(&mut content, &mut draft).map_err(|error| without_name(&error))?;
     if let Some(old) = old {
         keep(draft.as_file(), old)?;
     }

@@ -19,6 +19,13 @@ impl Digest {
         Self(*blake3::hash(bytes).as_bytes())
     }
 
+    /// Hashes all bytes of a reader.
+    pub fn of_reader(reader: impl std::io::Read) -> std::io::Result<Self> {
+        Ok(Self(
+            *blake3::Hasher::new().update_reader(reader)?.finalize().as_bytes(),
+        ))
+    }
+
     /// The address of a list of parts, each with its length before it.
     pub fn of_parts<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> Self {
         let mut hasher = blake3::Hasher::new();

@@ -1,5 +1,7 @@
 //! The output file of a job over a table.
 
+use std::io::Write;
+
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
@@ -10,13 +12,20 @@ use anthill_formats::TableWriter;
 
 pub use anthill_formats::unescaped;
 
-/// Returns a job's rows with their results so far, by default in the job's format. `visit` gets each batch first.
-pub async fn write(
+/// Writes a job's rows with their results so far, by default in the job's format. `visit` gets each batch first.
+pub async fn write<W: Write + Send>(
+    mut file: W,
     jobs: &dyn JobReads,
     job_id: JobId,
     format: Option<TableFormat>,
     mut visit: impl FnMut(&mut BatchResults) + Send,
-) -> Result<Vec<u8>, UserError> {
+) -> Result<W, UserError> {
+    let failed = |error| {
+        UserError::new(
+            &codes::OUTPUT_NOT_WRITABLE,
+            format!("cannot write the table: {error}"),
+        )
+    };
     let mut batch = jobs.batch(job_id, 0).await?;
     let mut writer = TableWriter::new(
         format.unwrap_or(batch.format),
@@ -28,10 +37,13 @@ pub async fn write(
         for row in batch.rows {
             writer.push(&batch.layout.cells(row))?;
         }
+        file.write_all(&writer.take()).map_err(failed)?;
         let Some(next) = batch.next else { break };
         batch = jobs.batch(job_id, next).await?;
     }
-    tokio::task::spawn_blocking(|| writer.finish())
+    let rest = tokio::task::spawn_blocking(|| writer.finish())
         .await
-        .map_err(|error| UserError::new(&codes::DEFECT, error))?
+        .map_err(|error| UserError::new(&codes::DEFECT, error))??;
+    file.write_all(&rest).map_err(failed)?;
+    Ok(file)
 }

@@ -22,7 +22,7 @@ use crate::document;
 use crate::kind::{self, Kind};
 use crate::limits::{self, MEMORY_BYTES_MAX, MIB, Result, WALL_PER_CPU, damaged};
 
-/// The first argument of a child. The second is its CPU limit in seconds.
+/// The first argument of a child, with the parser that it selects. The second argument is its CPU limit in seconds.
 const TEXT: (&str, Parser) = ("--extract-document-text", document::extract);
 const CELLS: (&str, Parser) = ("--extract-workbook-cells", crate::office::read_cells);
 

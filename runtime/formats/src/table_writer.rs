@@ -12,32 +12,26 @@ const DIGITS_MAX: usize = 15;
 /// A file that is being written.
 pub struct TableWriter {
     file: TableFile,
+    /// The finished bytes that have not been taken.
+    bytes: Vec<u8>,
     format: TableFormat,
     names: Vec<String>,
     rows: u32,
 }
 
 enum TableFile {
-    Separated(Box<csv::Writer<Vec<u8>>>),
+    Separated(u8),
     Workbook(Box<Workbook>),
-    Lines(Vec<u8>),
+    Lines,
 }
 
 impl TableWriter {
     /// Starts a file with these columns, in the dialect of the file that had `header`.
     pub fn new(format: TableFormat, header: &TableHeader, names: Vec<String>) -> Result<Self, UserError> {
-        let separated = |separator| {
-            let mark = if header.needs_mark { "\u{feff}" } else { "" };
-            TableFile::Separated(Box::new(
-                csv::WriterBuilder::new()
-                    .delimiter(separator)
-                    .from_writer(mark.into()),
-            ))
-        };
         let file = match format {
-            TableFormat::Csv => separated(header.separator.unwrap_or(b',')),
-            TableFormat::Tsv => separated(b'\t'),
-            TableFormat::Jsonl => TableFile::Lines(Vec::new()),
+            TableFormat::Csv => TableFile::Separated(header.separator.unwrap_or(b',')),
+            TableFormat::Tsv => TableFile::Separated(b'\t'),
+            TableFormat::Jsonl => TableFile::Lines,
             TableFormat::Xlsx => {
                 let mut workbook = Workbook::new();
                 // This mode needs a temporary file.
@@ -48,7 +42,9 @@ impl TableWriter {
             }
         };
         let first: Vec<Cell> = names.iter().cloned().map(Cell::Text).collect();
+        let has_mark = header.needs_mark && matches!(file, TableFile::Separated(_));
         let mut writer = Self {
+            bytes: if has_mark { "\u{feff}".into() } else { Vec::new() },
             file,
             format,
             names,
@@ -74,13 +70,18 @@ impl TableWriter {
     }
 
     fn write(&mut self, cells: &[Cell]) -> Result<(), Box<dyn Error>> {
+        let file = &mut self.bytes;
         match &mut self.file {
-            TableFile::Separated(file) => file.write_record(
-                cells
-                    .iter()
-                    .map(|cell| [if is_formula(cell.text()) { "'" } else { "" }, cell.text()].concat()),
-            )?,
-            TableFile::Lines(file) => {
+            TableFile::Separated(separator) => csv::WriterBuilder::new()
+                .delimiter(*separator)
+                .buffer_capacity(256)
+                .from_writer(file)
+                .write_record(
+                    cells
+                        .iter()
+                        .map(|cell| [if is_formula(cell.text()) { "'" } else { "" }, cell.text()].concat()),
+                )?,
+            TableFile::Lines => {
                 let present = self
                     .names
                     .iter()
@@ -127,11 +128,15 @@ impl TableWriter {
         Ok(())
     }
 
-    /// Returns the file's bytes. The same rows give the same bytes.
+    /// Takes the bytes that are finished.
+    pub fn take(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.bytes)
+    }
+
+    /// Returns the rest of the file. The same rows give the same bytes.
     pub fn finish(self) -> Result<Vec<u8>, UserError> {
         match self.file {
-            TableFile::Separated(file) => file.into_inner().map_err(invalid),
-            TableFile::Lines(file) => Ok(file),
+            TableFile::Separated(_) | TableFile::Lines => Ok(self.bytes),
             TableFile::Workbook(mut workbook) => {
                 let created = rust_xlsxwriter::ExcelDateTime::from_ymd(2000, 1, 1).map_err(invalid)?;
                 workbook

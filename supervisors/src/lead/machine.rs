@@ -592,7 +592,10 @@ impl<B: Bugs> Lead<B> {
         self.documents = Some(listed.documents);
         self.listing_asked = false;
         if std::mem::take(&mut self.retrying) && self.state == LeadState::Working {
-            self.reopening().retry_unread(&listed.items);
+            match self.record.job.table() {
+                Some(_) => self.retry_rows(None),
+                None => self.reopening().retry_unread(&listed.items),
+            }
         }
         self.listed = Some(listed);
         match self.record.job.plan {

@@ -32,7 +32,14 @@ pub(super) fn print(
     let format = format.or(console.is_json().then_some(TableFormat::Jsonl));
     blocking::block_on(async {
         let jobs = connect::jobs(&setting).await?;
-        let file = table_file::write(&*jobs, prefix::job(&*jobs, job).await?, format, |_| ()).await?;
+        let file = table_file::write(
+            Vec::new(),
+            &*jobs,
+            prefix::job(&*jobs, job).await?,
+            format,
+            |_| (),
+        )
+        .await?;
         if std::io::IsTerminal::is_terminal(&std::io::stdout()) {
             let text = str::from_utf8(&file).map_err(|_| {
                 UserError::new(

@@ -75,11 +75,8 @@ struct Proof {
 pub(crate) fn of(
     (row, effects): (&JobRow, &Effects),
     bundle: Option<&BundleRef>,
-    (question, files): (Digest, &[ResultFile]),
+    (question, files): (Digest, &[(String, Digest)]),
 ) -> Result<ResultFile, UserError> {
-    let files = files
-        .iter()
-        .map(|(name, bytes)| (name.clone(), Digest::of(bytes)));
     let report = Report {
         job_id: row.job_id,
         name: &row.name,
@@ -102,7 +99,7 @@ pub(crate) fn of(
         effects: (!effects.is_empty()).then_some(effects),
         proof: Proof {
             question,
-            files: files.collect(),
+            files: files.iter().cloned().collect(),
             checksum: String::new(),
         },
     };

@@ -1,48 +1,106 @@
 //! The files of a job over a table.
 
+use std::fs::File;
+use std::io::Seek as _;
+
 use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::table::TableFormat;
 use anthill_contracts::ports::colony::JobReads;
-use anthill_contracts::ports::store::JobRow;
+use anthill_contracts::ports::store::{JobRow, JobStatus};
 use anthill_daemon::table_file;
 
-use crate::export::report;
-use crate::notices;
+use crate::console::Failure;
+use crate::export::{self, report};
+use crate::outputs::{Outputs, Target};
+use crate::own_output::record;
 use crate::results::{self, ResultFile};
 use crate::view::effects::Effects;
 use crate::view::rows::RowsSummary;
+use crate::view::summary::ResultSummary;
+use crate::{notices, write_file};
 
-/// Returns the table and the report, if the job has a table.
-pub(super) async fn files(
-    jobs: &dyn JobReads,
-    job: &JobRow,
-    spec: &JobSpec,
-    asked: Digest,
-) -> Result<Option<(Vec<ResultFile>, RowsSummary)>, UserError> {
-    let Some((rows, table)) = spec.rows.as_ref().zip(spec.table()) else {
-        return Ok(None);
-    };
-    let write = async |format| {
-        let mut summary = RowsSummary::new(table);
-        let bytes =
-            table_file::write(jobs, job.job_id, Some(format), |batch| summary.count(&batch.rows)).await?;
-        Ok::<_, UserError>((vec![(results::table_name(spec, format), bytes)], summary))
-    };
-    let (mut files, mut summary) = match write(rows.format.unwrap_or(table.layout.header.format)).await {
-        Err(problem) if problem.code == &codes::TABLE_INVALID => {
-            notices::notice(&format!("warning: the output is CSV; {}", problem.message));
-            write(TableFormat::Csv).await?
-        }
-        written => written?,
-    };
-    summary.project(job.spent.plus(job.saved));
-    files.push(report::of(
-        (job, &Effects::read(jobs, job).await?),
-        spec.bundle.as_ref(),
-        (asked, &files),
-    )?);
-    Ok(Some((files, summary)))
+/// A job's table in a temporary file, since it may be large.
+pub(super) struct TableOutput {
+    name: String,
+    file: File,
+    content: Digest,
+    report: ResultFile,
+    summary: RowsSummary,
+}
+
+impl TableOutput {
+    /// Returns the output of a job, if it has a table.
+    pub(super) async fn of(
+        jobs: &dyn JobReads,
+        job: &JobRow,
+        spec: &JobSpec,
+        target: &Target,
+    ) -> Result<Option<Self>, UserError> {
+        let Some((rows, table)) = spec.rows.as_ref().zip(spec.table()) else {
+            return Ok(None);
+        };
+        let refused = |error| export::refused(&target.folder, &error);
+        export::prepare(&target.folder)?;
+        let write = async |format| {
+            let mut summary = RowsSummary::new(table);
+            let file = tempfile::tempfile_in(&target.folder).map_err(refused)?;
+            let file = table_file::write(file, jobs, job.job_id, Some(format), |batch| {
+                summary.count(&batch.rows);
+            })
+            .await?;
+            Ok::<_, UserError>((results::table_name(spec, format), file, summary))
+        };
+        let (name, mut file, mut summary) =
+            match write(rows.format.unwrap_or(table.layout.header.format)).await {
+                Err(problem) if problem.code == &codes::TABLE_INVALID => {
+                    notices::notice(&format!("warning: the output is CSV; {}", problem.message));
+                    write(TableFormat::Csv).await?
+                }
+                written => written?,
+            };
+        summary.project(job.spent.plus(job.saved));
+        let content = file
+            .rewind()
+            .and_then(|()| Digest::of_reader(&file))
+            .map_err(refused)?;
+        let report = report::of(
+            (job, &Effects::read(jobs, job).await?),
+            spec.bundle.as_ref(),
+            (target.asked, &[(name.clone(), content)]),
+        )?;
+        Ok(Some(Self {
+            name,
+            file,
+            content,
+            report,
+            summary,
+        }))
+    }
+
+    /// Whether the job's directory has this table.
+    pub(super) fn is_in(&self, target: &Target) -> bool {
+        record::content(&target.folder.join(&self.name)).is_ok_and(|there| there == Some(self.content))
+    }
+
+    /// Writes the table and the report to the job's directory.
+    pub(super) async fn write(
+        self,
+        outputs: &Outputs,
+        target: &Target,
+        status: JobStatus,
+    ) -> Result<ResultSummary, Failure> {
+        let (name, report) = self.report;
+        let paths = [&self.name, &name].map(|name| target.folder.join(name));
+        outputs
+            .announce_contents(target, &[(self.name, self.content), (name, Digest::of(&report))])
+            .await?;
+        write_file::copy(&paths[0], self.file).await?;
+        write_file::whole(&paths[1], &report).await?;
+        let mut result = ResultSummary::other(paths.into(), Vec::new(), status);
+        result.rows = Some(self.summary);
+        Ok(result)
+    }
 }

@@ -106,7 +106,9 @@ pub fn content(path: &Path) -> io::Result<Option<Digest>> {
     match fs::metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         about => match about? {
-            about if about.is_file() && about.len() > 0 => Ok(Some(Digest::of(&fs::read(path)?))),
+            about if about.is_file() && about.len() > 0 => {
+                Ok(Some(Digest::of_reader(fs::File::open(path)?)?))
+            }
             _ => Ok(None),
         },
     }

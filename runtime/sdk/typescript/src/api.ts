@@ -15,10 +15,7 @@ export interface Budget {
 
 export interface JobSpec {
   name: string;
-  /** Required unless the job has `rows`. */
-  goal?: string;
-  /** A table to run one role on, such as the result of `upload`. */
-  rows?: string | { path: string; role?: string; key?: string; expected?: string; sheet?: string; header?: string; encoding?: string; sample?: number; format?: TableFormat; fresh?: boolean };
+  goal: string;
   /** A bundle's name, or that of a role that a worker has declared. */
   bundle?: string;
   model?: string;
@@ -149,6 +146,13 @@ export interface OutcomeResponse {
   status: "counted" | "self_report" | "duplicate" | "distrusted";
   reason: string;
   lesson?: Proposed | null;
+}
+
+/** A job over a table, which needs no goal. */
+export interface TableJobSpec extends Partial<JobSpec> {
+  name: string;
+  /** A table to run one role on, such as the result of `upload`. */
+  rows?: string | { path: string; role?: string; key?: string; expected?: string; sheet?: string; header?: string; encoding?: string; sample?: number; format?: TableFormat; fresh?: boolean };
 }
 
 export type TableFormat = "csv" | "tsv" | "xlsx" | "jsonl";

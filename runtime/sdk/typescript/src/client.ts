@@ -21,7 +21,7 @@ export class Client {
 
   readonly jobs = {
     /** Returns the job's ID. With your own `idempotencyKey`, a repeated call returns the same job. */
-    submit: async (spec: api.JobSpec, options: { idempotencyKey?: string } = {}) =>
+    submit: async (spec: api.JobSpec | api.TableJobSpec, options: { idempotencyKey?: string } = {}) =>
       (await this.#post<{ job_id: string }>("/jobs", spec, options.idempotencyKey)).job_id,
 
     show: (id: string) => this.#get<api.Job>(path`/jobs/${id}`),

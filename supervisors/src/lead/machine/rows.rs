@@ -15,14 +15,6 @@ use super::parts::{calls_below, nodes_where, root_of, tasks_of};
 use super::{Bugs, Lead};
 
 impl<B: Bugs> Lead<B> {
-    /// Starts a run. No row starts until the rows are loaded, with the writes that other jobs have made for them.
-    pub(super) fn take_up_rows(&mut self) {
-        if self.record.job.retry_due {
-            self.retry_rows(None);
-        }
-        self.ask_for_listing();
-    }
-
     /// Whether the rows of its table are being loaded.
     pub(super) fn awaits_rows(&self) -> bool {
         self.listing_asked && self.record.job.table().is_some()

@@ -24,7 +24,9 @@ impl<B: Bugs> Lead<B> {
             return;
         }
         if self.record.job.table().is_some() {
-            return self.take_up_rows();
+            // No row starts until the rows are loaded, with the writes that other jobs have made for them.
+            self.retrying = self.record.job.retry_due;
+            return self.ask_for_listing();
         }
         let failure = self.standing().planning_failure(self.proposals);
         match (&self.record.job.plan, failure) {

@@ -9,8 +9,12 @@ fn a_report_vouches_for_its_files_up_to_the_bound() {
     let folder = tempfile::tempdir().expect("a folder");
     let question = Digest::of(b"why?");
     let files = [("colony.md".to_owned(), b"Because.".to_vec())];
-    let (_, report) =
-        of((&job_row(), &Effects::default()), None, (question, &files[..])).expect("a report can be written");
+    let (_, report) = of(
+        (&job_row(), &Effects::default()),
+        None,
+        (question, &crate::export::contents(&files)),
+    )
+    .expect("a report can be written");
     let vouches_at = |bytes: u64| {
         // Line ends behind it are no part of what it says.
         let mut longer = report.clone();

@@ -81,7 +81,7 @@ impl JobReads for Reads {
         format: Option<TableFormat>,
         filter: &'a BatchFilter,
     ) -> Answer<'a, Vec<u8>> {
-        Box::pin(table_file::write(self, job_id, format, filter))
+        Box::pin(table_file::write(Vec::new(), self, job_id, format, filter))
     }
 
     fn verify(&self, job_id: Option<JobId>) -> Answer<'_, AuditReport> {
