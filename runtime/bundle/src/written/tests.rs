@@ -35,7 +35,7 @@ fn a_wrong_toml_file_is_told_by_place_and_kind() {
         "name = \"a\"\ngoal = \"b\"\n[budget]\nsteps = -1",
         "AH0104 job:4:9: `budget.steps`: expected a non-negative integer, found `-1`",
     );
-    toml("name = \"a\"", "AH0104 job:1:1: `goal` is missing");
+    toml("goal = \"a\"", "AH0104 job:1:1: `name` is missing");
 }
 
 #[test]

@@ -24,6 +24,7 @@ use crate::trace::TraceParent;
 /// A job specification: goal, inputs, budget and required output.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(extend("if" = { "required": ["rows"] }, "else" = { "required": ["goal"] }))]
 pub struct JobSpec {
     /// Short name for listings and the output directory: `a-z`, `0-9`, `-`, `_`.
     pub name: String,

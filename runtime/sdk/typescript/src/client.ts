@@ -55,7 +55,7 @@ export class Client {
     resume: async (id: string, options: { budget?: api.Budget; model?: string } = {}) => void (await this.#post(path`/jobs/${id}/resume`, options)),
 
     /** Uploads a file, and returns the path by which a job's `rows` or `inputs` name it. */
-    upload: async (name: string, body: string | Uint8Array) => (await retry(() => this.#connection.json<{ path: string }>(path`/uploads?name=${name}`, { body }), fewTimes)).path,
+    upload: async (name: string, body: string | Uint8Array) => (await retry(() => this.#connection.json<{ path: string }>(path`/uploads?name=${name}`, { body, type: "application/octet-stream" }), fewTimes)).path,
 
     /** Returns the file with a job's rows and their results so far. */
     table: async (id: string, format?: api.TableFormat): Promise<Uint8Array> => {

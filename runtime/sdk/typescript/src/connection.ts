@@ -11,8 +11,10 @@ export interface ConnectionOptions {
 }
 
 export interface RequestOptions {
-  /** JSON text. A request with a body is a POST. */
+  /** A request with a body is a POST. */
   body?: string | Uint8Array;
+  /** The body's content type, unless it is JSON. */
+  type?: string;
   /** The encoding of the response. `latin1` keeps every byte. */
   encoding?: "utf8" | "latin1";
   headers?: Record<string, string>;
@@ -52,14 +54,14 @@ export class Connection {
   }
 
   /** Sends one request and yields the response's text as it arrives. */
-  async *stream(path: string, { body, headers, signal, idleMs = 60_000, encoding = "utf8" }: RequestOptions = {}): AsyncGenerator<string> {
+  async *stream(path: string, { body, type, headers, signal, idleMs = 60_000, encoding = "utf8" }: RequestOptions = {}): AsyncGenerator<string> {
     signal?.throwIfAborted();
     const request = this.#transport.request(this.#base, {
       method: body === undefined ? "GET" : "POST",
       path: `${this.#base.pathname.replace(/\/$/, "")}/v1${path}`,
       socketPath: this.#socketPath,
       agent: this.#agent,
-      headers: { ...headers, ...this.#headers },
+      headers: { ...headers, ...this.#headers, ...(type && { "content-type": type }) },
     });
     // Node's own `signal` option would also destroy the socket after it has returned to the pool.
     const abort = () => request.destroy(new Error("aborted"));

@@ -116,9 +116,9 @@ class Client:
 
     def upload(self, file: str | Path) -> str:
         """Uploads a file, and returns the path by which a job's `rows` or `inputs` name it."""
-        return str(
-            decode(self._send("POST", f"/uploads?name={_part(Path(file).name)}", Path(file).read_bytes()))["path"]
-        )
+        headers = {"content-type": "application/octet-stream"}
+        response = self._send("POST", f"/uploads?name={_part(Path(file).name)}", Path(file).read_bytes(), headers)
+        return str(decode(response)["path"])
 
     def table(self, job_id: str, format: Literal["csv", "tsv", "xlsx", "jsonl"] | None = None) -> bytes:
         """Returns the file with a job's rows and their results so far."""

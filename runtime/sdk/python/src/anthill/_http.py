@@ -62,7 +62,7 @@ class Transport:
         self._address = self._url.hostname, self._url.port or (443 if self._tls else 80)
         self._prefix = "" if self._is_socket else quote(self._url.path.rstrip("/"), safe="/%")
         host = "localhost" if self._is_socket else self._url.netloc.encode("idna").decode()
-        self._headers = _header("host", host) + _header("content-type", "application/json")
+        self._headers = _header("host", host)
         if not self._is_socket and (key := (key or _key_from_environment()).strip()):
             self._headers += _header("authorization", f"Bearer {key}")
         self._proxy = None if self._is_socket else _proxy_for(self._url)
@@ -182,6 +182,7 @@ class Transport:
         return AnthillError(UNREACHABLE, detail, "start `anthill serve`, or correct ANTHILL_SERVER")
 
     def _request(self, method: str, path: str, body: bytes, headers: Mapping[str, str]) -> bytes:
+        headers = {"content-type": "application/json", **headers}
         head = f"{method} {self._prefix}/v1{path} HTTP/1.1\r\n{self._headers}content-length: {len(body)}\r\n"
         for name, value in headers.items():
             head += _header(name, value)
