@@ -21,6 +21,7 @@ fn read(kind: Kind, path: &str, bytes: &[u8], budget: &mut Budget) -> Result<Ext
         Kind::Package => office::read_package(path, bytes, budget),
         Kind::Compound => office::read_compound(bytes),
         Kind::Mail => mail::read(bytes, budget, read),
+        Kind::Unread => Err(SkipReason::OldFormat),
         Kind::Unknown => Err(SkipReason::Damaged),
     });
     panic::catch_unwind(run).map_err(damaged)?

@@ -9,6 +9,10 @@ const OFFICE_EXTENSIONS: &[&str] = &[
     "docx", "docm", "dotx", "dotm", "xlsx", "xlsm", "xltx", "xltm", "pptx", "pptm", "ppsx", "ppsm", "potx",
     "potm", "ods", "xls", "doc", "ppt",
 ];
+/// Document formats that have no reader.
+const UNREAD_EXTENSIONS: &[&str] = &[
+    "odt", "ott", "odp", "odg", "epub", "mobi", "msg", "pst", "pages", "numbers", "xlsb", "xps", "wpd", "one",
+];
 const MAIL_EXTENSIONS: &[&str] = &["eml", "mbox", "mbx", "mht", "mhtml"];
 
 /// Headers that only software writes. A memo that someone typed has none of them.
@@ -35,6 +39,8 @@ pub(crate) enum Kind {
     Mail,
     /// A binary file that is named like a document but has no known signature.
     Unknown,
+    /// A document in a format that has no reader.
+    Unread,
 }
 
 impl Kind {
@@ -42,6 +48,9 @@ impl Kind {
         let extension = extension(path);
         let is_office = has_office_name(path);
         let head = &bytes[..bytes.len().min(1024)];
+        if head.starts_with(b"{\\rtf") || UNREAD_EXTENSIONS.contains(&extension.as_str()) && is_binary(head) {
+            return Some(Self::Unread);
+        }
         if bytes.starts_with(b"PK\x03\x04") {
             let is_package = contains(head, ODS_TYPE) || contains(bytes, b"[Content_Types].xml");
             return (is_office || is_package).then_some(Self::Package);

@@ -11,10 +11,12 @@ use crate::limits::{Budget, Result, damaged};
 
 mod cells;
 mod docx;
+mod equation;
 mod number;
 mod numbering;
 mod package;
 mod pptx;
+mod run;
 mod sheet;
 mod styles;
 mod workbook;

@@ -12,6 +12,7 @@ use crate::text::Text;
 
 mod cmap;
 mod content;
+mod field;
 mod file;
 mod font;
 mod fragment;

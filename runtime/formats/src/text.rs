@@ -77,7 +77,7 @@ impl Text {
 
     /// Tells the reader that a part of the document is missing from the text.
     pub(crate) fn unread(&mut self, what: &str, reason: SkipReason) -> Result<()> {
-        self.paragraph(&one_line(&format!("[{what} was not read: {}.]", reason.words())))
+        self.paragraph(&unread_note(what, reason))
     }
 
     /// Appends an embedded document, whose parts become `NAME, page 3` and the like.
@@ -148,6 +148,11 @@ impl Text {
             locations.push(Location { start, part });
         }
     }
+}
+
+/// Returns the paragraph that stands for a part which was not read.
+pub(crate) fn unread_note(what: &str, reason: SkipReason) -> String {
+    one_line(&format!("[{what} was not read: {}.]", reason.words()))
 }
 
 /// Collapses white space, drops control and invisible characters, and expands ligatures.

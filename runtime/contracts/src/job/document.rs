@@ -288,7 +288,7 @@ pub enum SkipReason {
     UnpacksTooLarge,
     /// Text extraction exceeded its time limit.
     ExtractionTimedOut,
-    /// The file has an old Office format that is not read.
+    /// The file has a document format that is not read, such as DOC, RTF or ODT.
     OldFormat,
 }
 
@@ -318,7 +318,7 @@ impl SkipReason {
             Self::Damaged => "damaged or unsupported; export it again",
             Self::UnpacksTooLarge => "too large when unpacked; split it",
             Self::ExtractionTimedOut => "text extraction timed out; split it or export it again",
-            Self::OldFormat => "an old Office format; save it as DOCX or PPTX",
+            Self::OldFormat => "a format that is not read; save it as PDF, DOCX, PPTX, XLSX or EML",
         }
     }
 

@@ -2,16 +2,19 @@
 
 use std::collections::HashMap;
 
+use anthill_contracts::job::document::SkipReason;
 use anthill_contracts::ports::extractor::{Extracted, Part};
 
 use self::pages::{EXPLICIT_BREAK, RENDERED_BREAK};
+use super::equation;
 use super::numbering::Numbering;
 use super::package::Package;
+use super::run::{self, is_on, push_run};
 use super::styles::Styles;
 use super::xml::{self, Element};
 use crate::limits::{Budget, Result};
 use crate::table::{self, Cell, SPAN_MAX};
-use crate::text::{Block, Text, push_struck, raised};
+use crate::text::{Block, Text, unread_note};
 
 mod pages;
 
@@ -110,6 +113,17 @@ impl Reader<'_> {
                 Ok(())
             }
             "del" | "moveFrom" => Ok(()),
+            "oMath" | "oMathPara" => {
+                blocks.push(Block::Paragraph(equation::linear(element)));
+                Ok(())
+            }
+            "altChunk" => {
+                blocks.push(Block::Paragraph(unread_note(
+                    "An inserted file",
+                    SkipReason::Damaged,
+                )));
+                Ok(())
+            }
             _ => element
                 .children
                 .iter()
@@ -179,6 +193,16 @@ impl Reader<'_> {
                     &element.text.replace(['\n', '\r'], " "),
                     &mut paragraph.text,
                 ),
+                "oMath" | "oMathPara" => paragraph.text += &equation::spaced(element),
+                "sym" => paragraph.text.push(run::symbol(element)),
+                // Old equations are such objects.
+                "OLEObject" => {
+                    paragraph.text += " [object] ";
+                    paragraph.after.push(Block::Paragraph(unread_note(
+                        "An embedded object",
+                        SkipReason::Binary,
+                    )));
+                }
                 "tab" | "ptab" => paragraph.text.push(' '),
                 "noBreakHyphen" => paragraph.text.push('-'),
                 "br" if element.attribute("type").as_deref() == Some("page") => {
@@ -187,6 +211,9 @@ impl Reader<'_> {
                 "br" | "cr" => paragraph.text.push('\n'),
                 "lastRenderedPageBreak" => paragraph.text.push(RENDERED_BREAK),
                 "fldChar" => {
+                    paragraph
+                        .text
+                        .extend(element.at(&["ffData"]).and_then(form_value));
                     let kind = element.attribute("fldCharType").unwrap_or_default();
                     if kind != "begin" {
                         self.fields.pop();
@@ -215,16 +242,21 @@ impl Reader<'_> {
     }
 }
 
-fn push_run(run: &Element, text: &str, line: &mut String) {
-    if is_on(run.at(&["rPr", "strike"])) || is_on(run.at(&["rPr", "dstrike"])) {
-        push_struck(line, text);
-    } else if run.value(&["rPr", "vertAlign"]).as_deref() == Some("superscript") {
-        line.push_str(&raised(text));
-    } else {
-        line.push_str(text);
+/// Returns the state of a check box or a drop-down list, which is not among the runs.
+fn form_value(field: &Element) -> Option<String> {
+    if let Some(mark) = field.at(&["checkBox"]) {
+        return Some(
+            if is_on(mark.at(&["checked"]).or_else(|| mark.at(&["default"]))) {
+                "☒"
+            } else {
+                "☐"
+            }
+            .to_owned(),
+        );
     }
-}
-
-fn is_on(toggle: Option<&Element>) -> bool {
-    toggle.is_some_and(|it| !matches!(it.attribute("val").as_deref(), Some("0" | "false" | "off")))
+    let list = field.at(&["ddList"])?;
+    let chosen = ["result", "default"]
+        .into_iter()
+        .find_map(|key| list.at(&[key])?.number("val"));
+    list.all("listEntry").nth(chosen.unwrap_or(0))?.attribute("val")
 }

@@ -120,7 +120,13 @@ fn paragraph(element: &Element) -> String {
     for run in &element.children {
         let text: String = run.descendants("t").iter().map(|it| it.text.as_str()).collect();
         let properties = run.at(&["rPr"]);
-        if run.name == "br" {
+        let font = run
+            .at(&["rPr", "latin"])
+            .and_then(|font| font.attribute("typeface"));
+        let text = super::run::decoded(font.as_deref(), &text);
+        if run.name == "m" {
+            line += &super::equation::spaced(run);
+        } else if run.name == "br" {
             line.push('\n');
         } else if properties
             .and_then(|it| it.attribute("strike"))

@@ -84,6 +84,8 @@ fn unreadable_containers_are_named() {
             SkipReason::Encrypted,
         ),
         ("a", compound("WordDocument", b"x"), SkipReason::OldFormat),
+        ("a.msg", compound("Mail", b"x"), SkipReason::OldFormat),
+        ("a.doc", br"{\rtf1 x}".to_vec(), SkipReason::OldFormat),
         (
             "a.pptx",
             compound("PowerPoint Document", b"x"),

@@ -9,6 +9,7 @@ use std::ptr;
 use anthill_contracts::job::document::SkipReason;
 use pdf_extract::{Dictionary, Document, Object, Stream};
 
+use super::field;
 use super::file::{self, Page, child, get, items, numbers};
 use super::font::Font;
 use super::fragment::{Fragment, Fragments, Placement};
@@ -46,6 +47,8 @@ struct State {
     word_spacing: f64,
     stretch: f64,
     leading: f64,
+    /// Whether text is not drawn, as in the text layer of a scan.
+    is_invisible: bool,
 }
 
 const INITIAL: State = State {
@@ -58,6 +61,7 @@ const INITIAL: State = State {
     word_spacing: 0.0,
     stretch: 1.0,
     leading: 0.0,
+    is_invisible: false,
 };
 
 pub(super) struct Interpreter<'a> {
@@ -101,13 +105,8 @@ impl<'a> Interpreter<'a> {
         self.run(&bytes, page.resources, INITIAL)?;
         // The values of form fields and typed comments.
         for annotation in items(self.document, page.dictionary, b"Annots") {
-            if let Object::Dictionary(annotation) = annotation
-                && let Some(appearances) = child(self.document, annotation, b"AP")
-                && let Some(Object::Stream(form)) = get(self.document, appearances, b"N")
-                && let [x, y, ..] = numbers(self.document, annotation, b"Rect")[..]
-            {
-                let transform = moved(IDENTITY, x, y);
-                self.form(form, page.resources, State { transform, ..INITIAL })?;
+            if let Object::Dictionary(annotation) = annotation {
+                self.annotation(annotation, page.resources)?;
             }
         }
         Ok(Content {
@@ -116,6 +115,34 @@ impl<'a> Interpreter<'a> {
             image_area: self.image_area,
             is_incomplete: self.is_incomplete,
         })
+    }
+
+    fn annotation(&mut self, annotation: &'a Dictionary, resources: Option<&'a Dictionary>) -> Result<()> {
+        let [left, y, right, top] = numbers(self.document, annotation, b"Rect")[..] else {
+            return Ok(());
+        };
+        let value = field::value(self.document, annotation);
+        let shows_value = value.is_some() && !field::is_formatted(self.document, annotation);
+        let before = self.fragments.glyphs;
+        if let Some(appearances) = child(self.document, annotation, b"AP")
+            .filter(|_| !shows_value && !field::is_hidden(self.document, annotation))
+            && let Some(Object::Stream(form)) = get(self.document, appearances, b"N")
+        {
+            let transform = moved(IDENTITY, left, y);
+            self.form(form, resources, State { transform, ..INITIAL })?;
+        }
+        if let Some(text) = value.filter(|_| self.fragments.glyphs == before) {
+            self.budget.spend(text.len())?;
+            let size = (top - y).abs().clamp(1.0, 10.0);
+            self.fragments.add_value(Fragment {
+                text: crate::text::one_line(&text),
+                left: left.min(right),
+                right: left.max(right),
+                y: y.max(top) - size,
+                size,
+            });
+        }
+        Ok(())
     }
 
     /// Unpacks a stream. One that is missing or damaged is empty, and makes the page incomplete.
@@ -246,6 +273,7 @@ impl<'a> Interpreter<'a> {
             y: y * cos - x * sin,
             size: (state.size * (yy * cos - yx * sin)).abs(),
             tracking: state.letter_spacing * unit,
+            is_rough: state.is_invisible || !font.has_widths,
         };
         self.fragments.start_string();
         let mut offset = 0.0;
@@ -315,6 +343,7 @@ impl State {
                 }
                 self.start_line(moved(self.line, 0.0, -self.leading));
             }
+            (b"Tr", &[.., Number(mode)]) => self.is_invisible = (mode - 3.0).abs() < 0.5,
             (b"Tc", &[.., Number(value)]) => self.letter_spacing = value,
             (b"Tw", &[.., Number(value)]) => self.word_spacing = value,
             (b"Tz", &[.., Number(value)]) => self.stretch = value / 100.0,

@@ -54,6 +54,8 @@ pub(super) struct Font {
     /// By a range's first glyph id: its last id, and their width.
     widths: BTreeMap<u32, (u32, f64)>,
     default_width: f64,
+    /// Whether the file states the widths. Otherwise they may be guessed.
+    pub(super) has_widths: bool,
     bytes: Vec<Option<Glyph>>,
     wide: HashMap<u32, Glyph>,
 }
@@ -73,6 +75,7 @@ impl Font {
             to_unicode: CharacterMap::parse(&unpack(dictionary, b"ToUnicode")?.unwrap_or_default()),
             widths: BTreeMap::new(),
             default_width: 1.0,
+            has_widths: dictionary.has(b"Widths") || dictionary.has(b"DescendantFonts"),
             bytes: vec![None; 256],
             wide: HashMap::new(),
         };
@@ -219,6 +222,16 @@ fn name_of<'a>(document: &'a Document, dictionary: &'a Dictionary, key: &[u8]) -
         .unwrap_or_default()
 }
 
+/// Returns the standard font with the same metrics.
+fn standard_name(name: &[u8]) -> &[u8] {
+    match name {
+        b"TimesNewRoman" | b"TimesNewRomanPSMT" => b"Times-Roman",
+        b"Arial" | b"ArialMT" => b"Helvetica",
+        b"CourierNew" | b"CourierNewPSMT" => b"Courier",
+        other => other,
+    }
+}
+
 /// Copies a simple font's name and encoding, without references and without the values that the library panics on.
 fn reduced(document: &Document, font: &Dictionary) -> Dictionary {
     let known = |parent: &Dictionary, key: &[u8]| {
@@ -230,7 +243,7 @@ fn reduced(document: &Document, font: &Dictionary) -> Dictionary {
         ("Subtype", if is_true_type { "TrueType" } else { "Type1" }.into()),
         (
             "BaseFont",
-            Object::Name(name_of(document, font, b"BaseFont").to_vec()),
+            Object::Name(standard_name(name_of(document, font, b"BaseFont")).to_vec()),
         ),
     ]);
     if let Some(encoding) = child(document, font, b"Encoding") {

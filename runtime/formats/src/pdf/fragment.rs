@@ -15,6 +15,8 @@ pub(super) struct Placement {
     pub(super) size: f64,
     /// Letter spacing after the glyph.
     pub(super) tracking: f64,
+    /// Whether its width may be wrong, so that words overlap.
+    pub(super) is_rough: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -44,6 +46,8 @@ pub(super) struct Fragments {
     /// Whether the current operator has shown a glyph other than a space.
     is_in_string: bool,
     is_raised: bool,
+    /// The number of glyphs other than spaces.
+    pub(super) glyphs: usize,
 }
 
 impl Fragments {
@@ -57,6 +61,7 @@ impl Fragments {
             self.pending_spaces += 1;
             return;
         }
+        self.glyphs += 1;
         let has_space = self.pending_spaces > 0;
         let is_in_string = std::mem::replace(&mut self.is_in_string, true);
         let may_be_justified = std::mem::take(&mut self.pending_spaces) == 1 && is_in_string;
@@ -82,8 +87,9 @@ impl Fragments {
             // Where words are separated by space glyphs, even a narrow gap without one separates cells.
             let is_cell_gap =
                 gap > gap_max || gap - tracking > 2.0 * WORD_GAP && !has_space && self.spaces > 0;
-            if -0.55 < rise && rise < 0.55 && -0.9 < gap && !is_cell_gap {
-                if has_space && gap > 0.02 || is_word_gap {
+            let is_next_word = has_space && place.is_rough && place.left > last.left;
+            if -0.55 < rise && rise < 0.55 && (-0.9 < gap || is_next_word) && !is_cell_gap {
+                if has_space && gap > 0.02 || is_next_word || is_word_gap {
                     self.spaces += if has_space { 1 } else { -1 };
                     last.text.push(' ');
                 } else if is_raised
@@ -109,6 +115,25 @@ impl Fragments {
             y: place.y,
             size: place.size,
         });
+    }
+
+    /// Adds the value of a form field beside the nearest text on its line, which is usually its label.
+    pub(super) fn add_value(&mut self, mut value: Fragment) {
+        let distance = |other: &Fragment| (value.left - other.right).max(other.left - value.right);
+        let on_line = self
+            .all
+            .iter()
+            .enumerate()
+            .filter(|(_, other)| (other.y - value.y).abs() < 0.7 * value.size.max(other.size));
+        let Some((position, label)) =
+            on_line.min_by(|(_, one), (_, other)| distance(one).total_cmp(&distance(other)))
+        else {
+            return self.all.push(value);
+        };
+        value.y = label.y;
+        value.size = label.size;
+        self.all
+            .insert(position + usize::from(label.left < value.left), value);
     }
 
     pub(super) fn finish(mut self) -> Vec<Fragment> {

@@ -102,7 +102,8 @@ fn is_data(row: &[String]) -> bool {
     let is_amount = |cell: &String| cell.contains(',') || cell.matches('.').count() == 1;
     let has_key = row.first().filter(is_number).is_some_and(|cell| cell.len() != 4);
     let mut numbers = row.iter().filter(is_number);
-    2 * numbers.clone().count() > row.len() && (has_key || numbers.any(is_amount))
+    row.iter().any(|cell| cell.contains(['☒', '☐']))
+        || 2 * numbers.clone().count() > row.len() && (has_key || numbers.any(is_amount))
 }
 
 /// Removes the page's own number where it is the lowest text and alone on its line.

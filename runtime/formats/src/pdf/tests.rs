@@ -319,3 +319,22 @@ fn stream_bombs_are_rejected() {
         Err(SkipReason::UnpacksTooLarge)
     );
 }
+
+#[test]
+fn overlapping_words_of_a_text_layer_stay_apart() {
+    check(
+        &["BT 3 Tr /F 10 Tf 50 700 Td (amendment ) Tj 30 0 Td (was ) Tj 15 0 Td (made) Tj ET"],
+        "<page 1>amendment was made",
+    );
+}
+
+#[test]
+fn a_field_without_an_appearance_has_its_value_beside_its_label() {
+    let fields = "/Annots[<</Rect[95 697 200 710]/Parent<</FT/Tx/V(Delft)>>>><</Rect[58 598 68 608]/FT/Btn/AS/Yes>><</Rect[95 500 200 510]/FT/Tx/Ff 8192/V(secret)>>]";
+    let plain = pdf(&[&placed(&[(70, 700, "City:"), (70, 600, "Paid")])]);
+    let form = String::from_utf8_lossy(&plain).replace("/Contents", &format!("{fields}/Contents"));
+    assert_eq!(
+        read("a.pdf", form.as_bytes()).as_deref(),
+        Ok("<page 1>City: Delft\n\n☒ Paid")
+    );
+}

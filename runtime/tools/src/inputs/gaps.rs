@@ -55,6 +55,13 @@ impl Gaps {
 pub(super) fn note(line: &str) -> Option<(&str, SkipReason)> {
     let inner = line.strip_prefix('[')?.strip_suffix(".]")?;
     let (part, words) = inner.rsplit_once(" was not read: ")?;
-    let reason = REASONS.into_iter().find(|reason| reason.words() == words)?;
+    // Texts that earlier releases have stored.
+    let stored = words
+        .starts_with("an old Office format")
+        .then_some(SkipReason::OldFormat);
+    let reason = REASONS
+        .into_iter()
+        .find(|reason| reason.words() == words)
+        .or(stored)?;
     Some((part.trim_start_matches("Content of "), reason))
 }

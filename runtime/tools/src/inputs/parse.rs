@@ -14,7 +14,7 @@ use super::format::Format;
 use super::render::{Builder, Rendering, Role};
 
 mod extracted;
-mod fields;
+pub(super) mod fields;
 pub(super) mod header;
 mod headings;
 pub(super) mod html;

@@ -195,7 +195,11 @@ impl Whole<'_> {
                 continue;
             }
             let parsed = parse::parse(format, &self.text[from..until], &context);
-            let here = if parsed.renderings.is_empty() {
+            let here = if parsed
+                .renderings
+                .iter()
+                .all(|passage| parse::fields::is_only_omission(&passage.text))
+            {
                 Found::Nothing
             } else {
                 Found::Text

@@ -162,3 +162,20 @@ fn superscripts_and_struck_text_do_not_join_a_number() {
         "<page 1>10⁵ by the 1st in ~~30~~60"
     );
 }
+
+#[test]
+fn equations_symbols_and_form_fields_keep_their_meaning() {
+    let part = |name: &str, text: &str| format!("<m:{name}><m:r><m:t>{text}</m:t></m:r></m:{name}>");
+    for (content, expected) in [
+        (format!("<m:oMath><a14:m><m:r><m:rPr/><w:rPr><w:strike/></w:rPr><m:t>3</m:t></m:r><m:r><m:t>6÷</m:t></m:r><m:f>{}{}</m:f></a14:m></m:oMath>", part("num", "1"), part("den", "2")), "~~3~~6÷ (1/2)"),
+        (r#"<w:r><w:rPr><w:rFonts w:ascii="Symbol"/></w:rPr><w:t>5 m</w:t></w:r>"#.to_owned(), "5 μ"),
+        (format!("<m:oMath><m:r><m:t>3</m:t></m:r><m:f>{}{}</m:f></m:oMath>", part("num", "1"), part("den", "a+2")), "3 1/(a+2)"),
+        (format!("<m:oMath><m:sSup>{}{}</m:sSup><m:rad>{}</m:rad></m:oMath>", part("e", "10"), part("sup", "3"), part("e", "x")), "10^3 √(x)"),
+        (r#"<w:r><w:sym w:font="Symbol" w:char="F0A3"/><w:t>5</w:t><w:sym w:font="Symbol" w:char="F06D"/><w:t>g</w:t></w:r>"#.to_owned(), "≤5μg"),
+        (r#"<w:r><w:fldChar w:fldCharType="begin"><w:ffData><w:checkBox><w:checked/></w:checkBox></w:ffData></w:fldChar></w:r>"#.to_owned(), "☒"),
+        ("<w:r><w:object><o:OLEObject/></w:object></w:r>".to_owned(), "[An embedded object was not read: not text.]"),
+    ] {
+        let text = docx(&format!("<w:p>{content}</w:p>"), 1);
+        assert!(text.ends_with(expected), "{text}");
+    }
+}

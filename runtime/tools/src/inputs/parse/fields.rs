@@ -14,8 +14,8 @@ use crate::inputs::render::Range;
 /// A value with this many words is read by itself.
 const PROSE_WORDS: usize = 4;
 
-/// Data without white space from this length on is no text: pictures and keys in letters.
-const BLOB_CHARS: usize = 256;
+/// Data without white space from this length on is no text: pictures and files in letters. Signed links and tokens are shorter.
+const BLOB_CHARS: usize = 4000;
 
 /// Most characters of a name that is kept.
 const NAME_CHARS_MAX: usize = 80;
@@ -82,7 +82,7 @@ impl Fields {
         page.work += value.len() as u64;
         let text = text_of(value);
         if is_blob(&text) {
-            self.name = None;
+            self.short(&omission(&text, value[0].1.0), page);
         } else if is_prose(&text) {
             self.prose(value, page);
         } else {
@@ -139,6 +139,22 @@ pub(super) fn is_prose(text: &str) -> bool {
 /// Whether a text is a long run of encoded data.
 pub(super) fn is_blob(text: &str) -> bool {
     text.len() >= BLOB_CHARS && text.is_ascii() && !text.contains(char::is_whitespace)
+}
+
+/// Returns the note that stands for encoded data at `start`.
+pub(super) fn omission(data: &str, start: usize) -> Letters {
+    format!("[{} characters omitted]", data.len())
+        .chars()
+        .map(|letter| (letter, (start, start)))
+        .collect()
+}
+
+/// Whether a passage is that note, at most with a name.
+pub(in crate::inputs) fn is_only_omission(passage: &str) -> bool {
+    let start = passage
+        .strip_suffix(" characters omitted]")
+        .and_then(|rest| rest.rsplit_once('['));
+    start.is_some_and(|(name, _)| !name.trim_end().contains(char::is_whitespace))
 }
 
 /// The character that an escape stands for, as JSON, YAML and TOML write it, and how many bytes the escape has.

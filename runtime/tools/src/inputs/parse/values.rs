@@ -4,7 +4,7 @@
 //! not swallow the rest of the file.
 
 use super::Page;
-use super::fields::is_blob;
+use super::fields::{is_blob, omission};
 use super::table::{self, Row, RowKind};
 
 mod cells;
@@ -64,6 +64,9 @@ fn push(text: &str, cell: &Cell, page: &mut Page) {
     let (start, end) = cell.content;
     let content = &text[start..end];
     if is_blob(content.trim()) {
+        for (letter, place) in omission(content, start) {
+            page.current.push(letter, place);
+        }
         return;
     }
     if cell.is_quoted {
