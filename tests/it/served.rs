@@ -6,6 +6,7 @@ pub(crate) mod budgets;
 mod bundles;
 pub(crate) mod collection;
 pub(crate) mod commands;
+mod conventions;
 mod elsewhere;
 pub(crate) mod fleet;
 mod folders;

@@ -10,6 +10,7 @@ mod faults;
 mod reference;
 mod sessions;
 mod setup;
+mod variety;
 
 const PYTHON: &str = "/usr/bin/python3";
 

@@ -1,5 +1,6 @@
 //! Agent Skills in a bundle, and an agent file that runs without any other file.
 
+use anthill_kit::model_server::ToolAsk;
 use anthill_kit::served::Served;
 use serde_json::json;
 
@@ -131,4 +132,75 @@ fn an_agent_file_runs_by_itself() {
         &place.read("anthill-out/code-reviewer/code-reviewer.md"),
         &["Looks right."],
     );
+}
+
+#[test]
+fn an_agent_reads_a_long_skill_of_its_project_to_the_end_and_omissions_are_named() {
+    let team = crate::shapes::Team::new(|call| {
+        let last = call
+            .tool_outcomes()
+            .pop()
+            .map_or_else(|| "`offset` 0]".to_owned(), |(_, text)| text);
+        match last
+            .split_once("`offset` ")
+            .and_then(|(_, rest)| rest.split_once(']'))
+        {
+            Some((offset, _)) => call.asks(&[ToolAsk {
+                id: offset,
+                name: "read_skill",
+                args: &format!(r#"{{"name": "dates", "offset": {offset}}}"#),
+            }]),
+            None => call.says(last),
+        }
+    });
+    let place = &team.place;
+    place.write("p/.claude/agents/a.md", "---\ndescription: Works.\n---\nWork.\n");
+    place.write(
+        "p/.claude/skills/office/dates/SKILL.md",
+        format!("{SKILL}{}The end.", "Prüfe es.\n".repeat(3000)),
+    );
+    place.write(
+        "p/.agents/skills/deploy/SKILL.md",
+        SKILL.replace("allowed-tools: grep", "disable-model-invocation: true"),
+    );
+    for page in 0..520 {
+        place.write(format!("p/.agents/skills/deploy/{page}.md"), "A page.");
+    }
+    place.write("outside/SKILL.md", SKILL);
+    std::os::unix::fs::symlink(place.path("outside"), place.path("p/.claude/skills/linked")).expect("a link");
+    assert_has(
+        &place.run(["bundle", "check", "p"]).ok(),
+        &["disable-model-invocation", "skills/linked"],
+    );
+    place
+        .run(
+            "run p/.claude/agents/a.md --input outside --goal Go. --model fake/m --config anthill.toml"
+                .split(' '),
+        )
+        .ok();
+    assert_has(&place.read("anthill-out/a/a.md"), &["The end."]);
+    assert!(!team.model.calls()[0].body().to_string().contains("deploy"));
+}
+
+#[test]
+fn the_nearest_skill_of_a_name_is_used_and_a_project_is_pushed_despite_its_scripts() {
+    let served = Served::start("");
+    let place = &served.place;
+    place.write(
+        "p/.claude/agents/a.md",
+        "---\ndescription: Works.\ntools: Read, Skill\n---\nWork.\n",
+    );
+    place.write(
+        "p/.claude/skills/archive/dates/SKILL.md",
+        SKILL.replace("year", "day"),
+    );
+    place.write("p/.claude/skills/dates/SKILL.md", SKILL);
+    place.write("p/.claude/skills/dates/scripts/show.sh", "date");
+    assert_has(
+        &place.run(["bundle", "show", "p", "--json"]).ok(),
+        &["the year first"],
+    );
+    let pushed = place.run(["bundle", "push", "p"]);
+    pushed.ok();
+    assert_has(&pushed.stderr(), &["skills are left out"]);
 }

@@ -48,7 +48,7 @@ mod servers;
 mod skills;
 mod tools;
 
-pub use self::layout::{AGENT_FOLDERS, Layout, PART_FOLDERS, ROLES, is_ignored};
+pub use self::layout::{AGENT_FOLDERS, Layout, PART_FOLDERS, ROLES, SKILL_FOLDERS, is_ignored};
 pub use self::names::bundle_name;
 pub use self::servers::SERVERS;
 pub use self::skills::SKILLS;
@@ -189,6 +189,7 @@ pub fn read_with_tools(files: &Files, known: &Known, tools: &BTreeMap<String, Ow
         reading: Reading::default(),
         file: String::new(),
         places: BTreeMap::new(),
+        skills: BTreeMap::new(),
     };
     reader.programs();
     reader.contracts();
@@ -224,6 +225,8 @@ struct Reader<'a> {
     file: String,
     /// On which lines roles say what concerns others: by their `checks`, and by what each `takes`.
     places: BTreeMap<String, (usize, usize)>,
+    /// The directory of each skill, with its slash.
+    skills: BTreeMap<String, String>,
 }
 
 impl<'a> Reader<'a> {

@@ -26,6 +26,7 @@ use anthill_programs::Host;
 use anthill_rules::LivePolicy;
 use anthill_store::{ControlDb, KnowledgeDb, NodeDirectory, SqliteStore, StoreOptions, UploadFolder};
 use anthill_supervisors::node::{BundlePorts, Node, NodeArguments, OpenSources};
+use anthill_text::network::NetworkRules;
 use anthill_tools::inputs::{FolderSources, SourceLimits};
 use anthill_tools::toolbox::{OwnToolPorts, StandardToolbox, http_client, post_artifact_spec};
 
@@ -242,12 +243,15 @@ pub(crate) fn arguments(
         bundles,
         gate,
     } = ground;
-    let mcp = mcp_client(Arc::clone(&bundles.programs), &config.data.dir).with_store(Arc::clone(&store));
+    let mcp = mcp_client(Arc::clone(&bundles.programs), &config.data.dir)
+        .with_network(config.network.rules())
+        .with_store(Arc::clone(&store));
     let host = Arc::new(crate::bundles::host(&config.data.dir));
     let own_tools = OwnToolPorts {
         programs: Arc::clone(&bundles.programs),
         vault: Arc::<Host>::clone(&host),
         mcp: Some(Arc::new(mcp)),
+        network: config.network.rules(),
         functions,
     };
     NodeArguments {
@@ -281,6 +285,7 @@ pub fn mcp_client(programs: Arc<dyn Programs>, data_dir: &Path) -> mcp::client::
         programs,
         vault: Arc::new(crate::bundles::host(data_dir)),
         http: http_client,
+        network: NetworkRules::default(),
         packages: crate::bundles::packages(),
     })
 }

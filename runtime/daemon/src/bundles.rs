@@ -305,7 +305,10 @@ fn demand_flawless(named: &str, flaws: &[Flaw]) -> Result<(), UserError> {
 
 /// Everything that is wrong with the bundle of a folder, its plans included.
 pub fn read(path: &Path) -> Result<Reading, UserError> {
-    Ok(read_folder(path, &files_of(path)?))
+    let (files, omitted) = files::files_and_omissions(path)?;
+    let mut reading = read_folder(path, &files);
+    reading.warnings.extend(omitted);
+    Ok(reading)
 }
 
 /// Reads the MCP servers of a folder and its lock file, which may be missing. Other problems of the bundle do not matter.

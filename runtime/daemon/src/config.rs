@@ -25,6 +25,7 @@ mod fleet;
 mod knowledge;
 mod listed;
 mod live;
+mod network;
 mod oidc;
 mod policy;
 mod serve;
@@ -40,13 +41,14 @@ pub use fleet::{FleetConfig, reachable};
 pub use knowledge::{KnowledgeConfig, ReflectionConfig};
 pub use listed::Listed;
 pub use live::LiveConfig;
+pub use network::NetworkConfig;
 pub use oidc::OidcConfig;
 pub use policy::PolicyConfig;
 pub use serve::{ServeConfig, TlsConfig};
 pub use tenants::{KeepConfig, TenantConfig};
 pub use traces::{ExportOptions, Sampler, TracesConfig, traceparent};
 pub use triggers::{Overlap, Schedule, SignatureForm, TriggerConfig};
-pub use webhooks::{EventType, WebhookConfig};
+pub use webhooks::{EventType, MessageForm, WebhookConfig};
 
 /// Where a daemon answers questions on its health where no address for metrics is given.
 const HEALTH_PORT: u16 = 7701;
@@ -71,6 +73,8 @@ pub struct Config {
     pub fleet: FleetConfig,
     /// Name and lease of a node in a cluster.
     pub cluster: ClusterConfig,
+    /// Private hosts and the proxy for HTTP tools, MCP servers and webhooks.
+    pub network: NetworkConfig,
 }
 
 /// Location and size limit of the stored data.
@@ -213,6 +217,12 @@ impl Config {
         self.policy.check()?;
         self.fleet.check()?;
         self.cluster.check()?;
+        self.network.check().or_else(refused)?;
+        for (name, webhook) in &self.serve.webhooks {
+            webhook
+                .check(&self.network.rules())
+                .or_else(|why| refused(format!("invalid `serve.webhooks.{name}`: {why}")))?;
+        }
         self.serve.check()
     }
 

@@ -353,6 +353,7 @@ fn taking_effect(running: &Config, read: &Config) -> Config {
         },
         fleet: running.fleet.clone(),
         cluster: running.cluster.clone(),
+        network: running.network.clone(),
     }
 }
 

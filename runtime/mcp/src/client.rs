@@ -17,6 +17,7 @@ use anthill_contracts::ports::program::{ProgramFiles, Programs};
 use anthill_contracts::ports::store::{Store, StoreError};
 use anthill_contracts::ports::tool::{McpClient, OwnTool, ToolCall, ToolContext, WriteOutcome};
 use anthill_contracts::secret::Vault;
+use anthill_text::network::NetworkRules;
 use futures::future::BoxFuture;
 use serde_json::Value;
 use tokio::task::JoinSet;
@@ -31,6 +32,7 @@ mod http;
 mod launch;
 mod packages;
 mod pipes;
+mod results;
 mod sessions;
 
 pub use packages::Package;
@@ -52,7 +54,9 @@ pub struct Ports {
     /// Has the values of variables.
     pub vault: Arc<dyn Vault>,
     /// Creates an HTTP client that obeys the address rules of tools.
-    pub http: fn() -> Result<reqwest::Client, String>,
+    pub http: fn(&NetworkRules, Option<reqwest::redirect::Policy>) -> Result<reqwest::Client, String>,
+    /// The operator's part of those rules.
+    pub network: NetworkRules,
     /// The directory of installed packages.
     pub packages: PathBuf,
 }
@@ -107,6 +111,13 @@ impl Client {
             store: Some(store),
             ..self
         }
+    }
+
+    /// Lets it reach the private hosts and the proxy of these rules.
+    #[must_use]
+    pub fn with_network(mut self, network: NetworkRules) -> Self {
+        self.ports.network = network;
+        self
     }
 
     /// Starts a server, and returns its tools or why it cannot.
@@ -287,11 +298,7 @@ impl McpClient for Client {
                         return outcome;
                     }
                 };
-            let called = timeout(
-                limit,
-                calls::call(&connection, locked, call, arguments, context.span),
-            )
-            .await;
+            let called = timeout(limit, calls::call(&connection, locked, call, arguments, context)).await;
             drop(connection);
             match called.unwrap_or_else(|_| WriteOutcome::Unknown(late("did not respond"))) {
                 // The session has ended, and the next try starts a new one.

@@ -38,6 +38,7 @@ mod sse;
 mod state;
 mod target;
 mod time_left;
+mod tool_schema;
 mod tries;
 pub(crate) mod usage;
 mod wire;

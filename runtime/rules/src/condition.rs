@@ -67,6 +67,10 @@ impl Condition {
         })
     }
 
+    pub(crate) fn unicode_pattern(&self) -> Option<&str> {
+        self.patterns.iter().find_map(Pattern::with_unicode_class)
+    }
+
     fn interpret(&self, variables: &Variables<'_>) -> Result<bool, String> {
         let names = Names {
             variables,

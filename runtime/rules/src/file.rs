@@ -204,6 +204,11 @@ impl PolicyFile {
         filters.flatten().map(String::as_str).collect()
     }
 
+    /// Returns a warning for each rule that another CEL engine would read differently.
+    pub fn dialect_warnings(&self) -> impl Iterator<Item = String> {
+        self.rules.iter().filter_map(|rule| Some(format!("rule `{}`: the classes in `{}` match all of Unicode, and only ASCII in other CEL engines; start the pattern with `(?u)` to confirm that, or write ranges such as `[0-9]`", rule.name, rule.when.as_ref()?.unicode_pattern()?)))
+    }
+
     /// Returns the hash of the text, if the value was parsed from one.
     pub fn digest(&self) -> Option<Digest> {
         self.digest

@@ -11,6 +11,7 @@ pub mod figures;
 pub mod fold;
 pub mod line;
 pub mod name;
+pub mod network;
 pub mod overlap;
 pub mod page_url;
 pub mod quotation;

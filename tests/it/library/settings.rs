@@ -123,7 +123,8 @@ async fn alone_in_its_process() {
     let runtime = parts.agent("asker", asker).start().await.expect("it starts");
     let output = submitted(&runtime, "asker", ()).await.output().await;
     assert_eq!(output, Ok("Yes.".to_owned()));
-    anthill_tools::toolbox::http_client().expect("the client of tools");
+    anthill_tools::toolbox::http_client(&anthill::config::NetworkConfig::default().rules(), None)
+        .expect("the client of tools");
     assert!(rustls::crypto::CryptoProvider::get_default().is_none());
     assert!(metrics::set_global_recorder(metrics::NoopRecorder).is_ok());
     assert!(tracing_subscriber::fmt().try_init().is_ok());

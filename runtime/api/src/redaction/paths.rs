@@ -34,7 +34,7 @@ pub(super) fn redacted<'a>(text: &'a str, paths: &[PrivatePath], origin: Origin)
         let candidates = paths.iter().filter(|private| may_be_common || !private.is_common);
         let known = candidates.filter_map(|private| matched(private, rest));
         let is_input = before.ends_with(INPUT) || (at > list_at && before.ends_with('`'));
-        let is_any = origin == Origin::Machine && !before.ends_with([':', '/']);
+        let is_any = origin == Origin::Machine && !before.ends_with([':', '/', '*']);
         let other = || (may_be_common && (is_input || is_any)).then(|| unlisted(before, rest));
         if let Some((length, name)) = known.max_by_key(|(length, _)| *length).or_else(other) {
             out.push_str(&text[copied..at]);

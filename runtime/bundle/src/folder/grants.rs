@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use anthill_contracts::job::bundle::EVERY_TOOL;
-use anthill_contracts::job::tool_names::{ALIASES, DEFAULTS, SKILL, aliased};
+use anthill_contracts::job::tool_names::{ALIASES, DEFAULTS, SKILL, aliased, in_full};
 use anthill_contracts::job::wait::DELEGATE;
 use anthill_contracts::job::workspace::BASH;
 use anthill_contracts::ports::tool::ToolRun;
@@ -108,6 +108,7 @@ impl Reader<'_> {
                     let of_copilot = name.strip_prefix(server).and_then(|rest| rest.strip_prefix('/'));
                     name.strip_suffix('*') == Some(&all)
                         || all.strip_suffix("__") == Some(name)
+                        || name == in_full(server, &call.tool)
                         || of_copilot.is_some_and(|rest| rest == "*" || rest == call.tool)
                 }
                 ToolRun::SkillText(_) | ToolRun::SkillScript(_) => name.eq_ignore_ascii_case(SKILL),
@@ -196,7 +197,7 @@ impl Reader<'_> {
                 Some("run `anthill bundle lock` in the directory of its server's `.mcp.json`")
             }
             _ if tool.eq_ignore_ascii_case(SKILL) => {
-                Some("add `skills/NAME/SKILL.md` beside `bundle.toml`, or remove it")
+                Some("add `skills/NAME/SKILL.md` or `.claude/skills/NAME/SKILL.md`, or remove it")
             }
             _ => None,
         });
@@ -321,11 +322,18 @@ impl Reader<'_> {
             }
             None => name == pattern,
         };
+        let full_name = |tool: &str| match &self.reading.bundle.tools.get(tool)?.run {
+            ToolRun::Mcp(call) => Some(in_full(&call.server.name, &call.tool)),
+            _ => None,
+        };
         let matching = ALIASES.iter().filter(|(names, _)| names.split(' ').any(matches));
         let aliased = matching.flat_map(|(_, tools)| self.built_in(tools));
         self.catalog()
             .into_iter()
-            .filter(|tool| matches(&tool.to_lowercase()))
+            .filter(|tool| {
+                matches(&tool.to_lowercase())
+                    || full_name(tool).is_some_and(|name| matches(&name.to_lowercase()))
+            })
             .chain(self.group(name))
             .chain(
                 self.group(SKILL)

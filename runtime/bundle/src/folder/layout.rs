@@ -21,6 +21,16 @@ pub const AGENT_FOLDERS: [&str; 5] = [
     ".opencode/agents",
 ];
 
+/// The folders in which skills are found. Of two skills with one name, that of the earlier folder is used.
+pub const SKILL_FOLDERS: [&str; 6] = [
+    SKILLS,
+    ".claude/skills",
+    ".agents/skills",
+    ".github/skills",
+    ".opencode/skills",
+    ".opencode/skill",
+];
+
 /// Top-level folders whose Markdown files are never agents.
 const NOT_SEARCHED: [&str; 4] = [PROGRAMS, "evals", "anthill-out", "node_modules"];
 
@@ -76,13 +86,13 @@ impl Layout {
     /// Whether a file belongs to the bundle.
     pub fn contains(self, path: &str) -> bool {
         let is_part = path.split_once('/').is_some_and(|(folder, rest)| {
-            let is_own = PART_FOLDERS.contains(&folder)
-                && ([PROGRAMS, SKILLS].contains(&folder) || !rest.contains('/'));
+            let is_own = PART_FOLDERS.contains(&folder) && (folder == PROGRAMS || !rest.contains('/'));
             is_own && !rest.split('/').any(is_ignored)
         });
         matches!(path, MANIFEST | POLICY | LOCK)
             || (path == SERVERS && self.has_lock)
             || (is_part && self.has_parts())
+            || below_any(path, &SKILL_FOLDERS).is_some_and(|rest| !rest.split('/').any(is_ignored))
             || self.is_role_file(path)
     }
 

@@ -76,13 +76,13 @@ impl Reader<'_> {
         let Some((_, lock)) = self.json::<Lock>(LOCK) else {
             return;
         };
-        let Some((text, file)) = self.json::<ServersFile>(SERVERS) else {
+        let Some((text, servers)) = self.entries() else {
             if !self.files.contains_key(SERVERS) {
                 self.flaw(0, "file not found", format!("restore it, or remove `{LOCK}`"));
             }
             return;
         };
-        for (name, entry) in file.servers {
+        for (name, entry) in servers {
             self.reading.server_names.insert(name.clone());
             if entry.disabled {
                 continue;
@@ -106,6 +106,19 @@ impl Reader<'_> {
             }
             self.reading.servers.push(server);
         }
+    }
+
+    /// Returns the file's text and its servers. A plugin has them at the top level.
+    fn entries(&mut self) -> Option<(String, BTreeMap<String, Entry>)> {
+        let (_, top) = self.json::<BTreeMap<String, Value>>(SERVERS)?;
+        if top
+            .values()
+            .all(|entry| entry["command"].is_string() || entry["url"].is_string())
+        {
+            return self.json(SERVERS);
+        }
+        self.json::<ServersFile>(SERVERS)
+            .map(|(text, file)| (text, file.servers))
     }
 
     fn json<T: DeserializeOwned>(&mut self, path: &str) -> Option<(String, T)> {

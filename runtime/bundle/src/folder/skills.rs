@@ -1,10 +1,11 @@
-//! Agent Skills: each directory `skills/NAME` with a `SKILL.md`.
+//! Agent Skills: each directory with a `SKILL.md` below one of the [`SKILL_FOLDERS`].
 //!
 //! They become two tools. The description of `read_skill` lists the names and descriptions, so a role with that tool has them in
 //! its prompt and reads the rest on demand. A skill that cannot be used is skipped with a warning, as other clients do.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::path::Path;
 use std::sync::Arc;
 
 use anthill_contracts::digest::Blob;
@@ -15,7 +16,7 @@ use anthill_contracts::ports::tool::{EffectClass, OwnTool, ToolRun};
 use anthill_contracts::text_file;
 use serde_json::{Value, json};
 
-use super::Reader;
+use super::{Reader, SKILL_FOLDERS};
 use crate::front_matter;
 
 /// The folder of the skills.
@@ -29,45 +30,107 @@ pub(super) const READ_SKILL: &str = "read_skill";
 const NAME_MAX: usize = 64;
 const DESCRIPTION_MAX: usize = 1024;
 
+/// The size of the list of skills from which further descriptions are shortened.
+const DESCRIPTIONS_MAX: usize = 32 * 1024;
+
+/// The size from which a file may not fit in one result.
+const PAGE_BYTES: usize = 23 * 1024;
+
 impl Reader<'_> {
+    /// Finds the skills' directories. They may be grouped in others, and a skill may have an example of one among its files.
+    fn find_skills(&mut self) {
+        let files = self.files;
+        for folder in SKILL_FOLDERS {
+            let mut paths: Vec<_> = files
+                .keys()
+                .filter(|path| Path::new(path).starts_with(folder))
+                .collect();
+            paths.sort_by_key(|path| path.matches('/').count());
+            for path in paths {
+                let Some(directory) = path.strip_suffix("/SKILL.md") else {
+                    continue;
+                };
+                let mut above = directory
+                    .match_indices('/')
+                    .filter(|(end, _)| *end > folder.len());
+                if above.any(|(end, _)| files.contains_key(&format!("{}/SKILL.md", &directory[..end]))) {
+                    continue;
+                }
+                let name = directory.rsplit('/').next().unwrap_or_default();
+                self.file.clone_from(path);
+                match self.skills.get(name) {
+                    _ if directory == folder => self.warn(
+                        0,
+                        "the skill is ignored: it has no directory of its own",
+                        format!("move it to `{folder}/NAME/`"),
+                    ),
+                    None => drop(self.skills.insert(name.to_owned(), format!("{directory}/"))),
+                    Some(first) if files[&format!("{first}SKILL.md")] == files[path] => {}
+                    Some(first) => self.warn(
+                        0,
+                        format!("the skill is ignored: `{first}` has the same name"),
+                        "rename one of them",
+                    ),
+                }
+            }
+        }
+    }
+
     pub(super) fn skills(&mut self) {
         let mut list = "Reads a skill: instructions for a kind of task. Before you start a task that a skill describes, \
                         read it. The skills:"
             .to_owned();
         let (mut names, mut with_scripts) = (Vec::new(), Vec::new());
         let mut texts = BTreeMap::new();
-        let folders = self.files.keys().filter_map(|path| {
-            let name = path
-                .strip_prefix(SKILLS)?
-                .strip_prefix('/')?
-                .strip_suffix("/SKILL.md")?;
-            (!name.contains('/')).then_some(name)
-        });
-        for name in folders {
-            let prefix = format!("{SKILLS}/{name}/");
+        self.find_skills();
+        let mut skills = Vec::from_iter(self.skills.clone());
+        skills.sort_by(|(_, one), (_, other)| one.cmp(other));
+
+        let mut has_pages = false;
+        for (name, prefix) in &skills {
             self.file = format!("{prefix}SKILL.md");
             let Some(description) = self.skill_description(name) else {
                 continue;
             };
-            let _ = write!(list, "\n- {name}: {description}");
+            let room = if list.len() < DESCRIPTIONS_MAX {
+                DESCRIPTION_MAX
+            } else {
+                NAME_MAX
+            };
+            if description.chars().count() > room {
+                self.warn(
+                    0,
+                    format!("agents see only {room} characters of its description"),
+                    "shorten it, or remove other skills",
+                );
+            }
+            let _ = write!(list, "\n- {name}: {description:.room$}");
             names.push(name);
             let files = self
                 .files
                 .iter()
-                .filter_map(|(path, bytes)| Some((path.strip_prefix(&prefix)?, bytes)));
+                .filter_map(|(path, bytes)| Some((path.strip_prefix(prefix)?, bytes)));
             let has_scripts = files.clone().any(|(path, _)| path.starts_with("scripts/"));
             with_scripts.extend(has_scripts.then_some(name));
+            let list_bytes: usize = files.clone().map(|(path, _)| path.len() + 2).sum();
             for (path, bytes) in files {
                 let text = text_file::decode(bytes.clone())
                     .ok()
                     .filter(|text| !text.contains('\0'));
+                has_pages |= text
+                    .as_ref()
+                    .is_some_and(|text| text.len() + list_bytes > PAGE_BYTES);
                 texts.extend(text.map(|text| (format!("{name}/{path}"), text.replace("\r\n", "\n"))));
             }
         }
         let [read, run] = SKILL_TOOLS;
         if !names.is_empty() {
             let path = json!({ "type": "string", "description": "A file that the skill mentions; default: its instructions" });
-            let arguments = schema(&json!({ "name": { "enum": names }, "path": path }), &["name"]);
+            let mut properties = json!({ "name": { "enum": names }, "path": path });
+            if has_pages {
+                properties["offset"] = json!({ "type": "integer", "minimum": 0, "description": "The byte at which to continue a long file" });
+            }
+            let arguments = schema(&properties, &["name"]);
             self.skill_tool(
                 read,
                 OwnTool::new(&list, EffectClass::Pure, arguments, ToolRun::SkillText(texts)),
@@ -122,12 +185,14 @@ impl Reader<'_> {
             .as_array()
             .into_iter()
             .flatten();
-        for prefix in skills
-            .filter_map(Value::as_str)
-            .map(|skill| format!("{SKILLS}/{skill}/"))
-        {
-            let files = self.files.iter().filter(|(path, _)| path.starts_with(&prefix));
-            programs.extend(files.map(|(path, bytes)| (path.clone(), Blob::new(bytes.clone()))));
+        for skill in skills.filter_map(Value::as_str) {
+            let files = self
+                .files
+                .iter()
+                .filter_map(|(path, bytes)| Some((path.strip_prefix(&self.skills[skill])?, bytes)));
+            programs.extend(
+                files.map(|(path, bytes)| (format!("{SKILLS}/{skill}/{path}"), Blob::new(bytes.clone()))),
+            );
         }
         bundle.files = programs
             .iter()
@@ -167,11 +232,22 @@ impl Reader<'_> {
             self.warn(0, format!("the skill is ignored: invalid name `{name}`"), remedy);
             return None;
         }
-        if !(1..=DESCRIPTION_MAX).contains(&description.trim().chars().count()) {
+        if description.trim().is_empty() {
             let remedy = format!(
                 "start the file with front matter that has a `description` of 1 to {DESCRIPTION_MAX} characters"
             );
             self.warn(0, "the skill is ignored: invalid or missing description", remedy);
+            return None;
+        }
+        if keys
+            .get("disable-model-invocation")
+            .is_some_and(|value| value == true || value == "true")
+        {
+            self.warn(
+                0,
+                "the skill is not offered: it has `disable-model-invocation`",
+                "remove that key if agents may use it",
+            );
             return None;
         }
         if keys.get("name").and_then(Value::as_str) != Some(name) {

@@ -8,6 +8,7 @@ use anthill_contracts::job::wait::LEAD_TOOLS;
 use anthill_contracts::ports::program::{Permits, Program};
 use anthill_contracts::ports::tool::{EffectClass, HttpCall, HttpMethod, OwnTool, Repeats, Success, ToolRun};
 use anthill_contracts::secret::SecretRef;
+use anthill_text::network::NetworkRules;
 use anthill_text::page_url;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -439,13 +440,22 @@ impl Reader<'_> {
     /// Checks the URL of a tool or its probe against the tool's hosts and arguments.
     fn url(&mut self, source: &Source<'_>, url: &str, line: usize) {
         let file = source.file;
+        let mut listing = NetworkRules::default();
         let refused = match page_url::filled(url, &Map::new()) {
+            Ok(url)
+                if url.scheme() == "http"
+                    && url.domain().is_some_and(|name| listing.allow(name).is_ok())
+                    && listing.refusal(&url, &file.hosts).is_none() =>
+            {
+                self.warn(line, "plain `http` to a name works only where the operator lists that name in `network.private`", "use `https` for a public host");
+                None
+            }
             // An invalid host is reported on its own line.
             Ok(url) => page_url::refusal(&url, &file.hosts).filter(|_| file.hosts.iter().all(is_host)),
             Err(refused) => Some(refused),
         };
         if let Some(message) = refused {
-            let remedy = "use a URL such as `https://api.example.org/rates/{day}`, and list `api.example.org` in `hosts`";
+            let remedy = "use a URL such as `https://api.example.org/rates/{day}`, and list `api.example.org` in `hosts`; plain `http` needs the port there";
             self.flaw(line, message, remedy);
         }
         let Some(mut known) = source.arguments.map(properties) else {

@@ -180,10 +180,15 @@ impl Sources {
         Some(file.of_bundle(self.roles.as_ref()?.bundle()))
     }
 
-    /// Lists the tools that rules name and the bundle lacks. Such a rule never applies to it.
+    /// Lists ambiguous patterns, and the tools that rules name and the bundle lacks.
     fn warnings(&self) -> Vec<Remark> {
         let mut warnings = Vec::new();
         for source in [&self.operator, &self.bundle] {
+            warnings.extend(source.file.dialect_warnings().map(|message| Remark {
+                file: source.path.clone().unwrap_or_default(),
+                line: None,
+                message,
+            }));
             if let Some((roles, path)) = self.roles.as_ref().zip(source.path.as_ref()) {
                 warnings.extend(
                     policy::unknown_tools(&source.file, roles)

@@ -1,5 +1,8 @@
 //! The names by which a role is granted tools, and by which a policy matches them.
 
+use crate::digest::Digest;
+use crate::ports::tool::{TOOL_NAME_CHARS_MAX, is_tool_name};
+
 /// The tools of an agent file without `tools`. Those that change files are offered only in a job with a workspace.
 pub const DEFAULTS: [&str; 9] = [
     "bash",
@@ -63,10 +66,31 @@ pub fn aliased(name: &str) -> &'static [&'static str] {
     found.map_or(&[], |(_, tools)| tools)
 }
 
-/// Returns the name under which roles list a server's tool.
+/// The length of the part that is kept of a name which providers would reject. A hash follows it.
+const KEPT_CHARS: usize = 55;
+
+/// Returns the name under which a server's tool is offered. It always starts with the whole name of the server.
 pub fn of_server(server: &str, tool: &str) -> String {
+    let name = in_full(server, tool);
+    if in_full(server, "").len() > KEPT_CHARS {
+        name
+    } else {
+        shortened(&name)
+    }
+}
+
+/// Returns that name without a limit on its length.
+pub fn in_full(server: &str, tool: &str) -> String {
     let is_replaced = |letter: char| !letter.is_ascii_alphanumeric() && letter != '-';
     format!("mcp__{server}__{tool}").replace(is_replaced, "_")
+}
+
+fn shortened(name: &str) -> String {
+    if name.len() <= TOOL_NAME_CHARS_MAX {
+        return name.to_owned();
+    }
+    let hash = Digest::of(name.as_bytes()).to_string();
+    format!("{name:.KEPT_CHARS$}_{}", &hash[hash.len() - 8..])
 }
 
 /// Returns whether a name stands for a tool: as itself, as an alias, or as a group such as all tools of a server.
@@ -82,7 +106,9 @@ pub fn stands_for(name: &str, tool: &str) -> bool {
     match (name.split_once('/'), name.strip_prefix("mcp__")) {
         (Some((server, "*")), _) => tool.starts_with(&of_server(server, "")),
         (Some((server, own)), _) => tool == of_server(server, own),
-        (None, Some(server)) => tool.starts_with(&of_server(server.trim_end_matches("__*"), "")),
+        (None, Some(server)) => {
+            tool == shortened(name) || tool.starts_with(&of_server(server.trim_end_matches("__*"), ""))
+        }
         (None, None) => false,
     }
 }
@@ -94,7 +120,7 @@ pub fn is_well_formed(name: &str) -> bool {
     };
     let is_of_server = match name.split_once('/') {
         Some((server, tool)) => is_plain(server) && (tool == "*" || is_plain(tool)),
-        None => name.starts_with("mcp__") && crate::ports::tool::is_tool_name(name.trim_end_matches("__*")),
+        None => name.starts_with("mcp__") && is_tool_name(&shortened(name.trim_end_matches("__*"))),
     };
     crate::id::is_name(name) || is_of_server || name.eq_ignore_ascii_case(SKILL) || !aliased(name).is_empty()
 }

@@ -11,7 +11,7 @@ use std::path::Path;
 use anthill_bundle::folder::{
     AGENT_FOLDERS, Files, Flaw, Known, Layout, MANIFEST, PART_FOLDERS, ROLES, bundle_name, is_ignored,
 };
-use anthill_bundle::folder::{SERVERS, SKILLS};
+use anthill_bundle::folder::{SERVERS, SKILL_FOLDERS, SKILLS};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::bundle::{Bundle, CheckSpec, RoleSpec, Run};
@@ -39,6 +39,22 @@ const FILES_MAX: usize = 4096;
 /// Packs the files of a bundle's folder.
 pub fn pack(dir: &Path) -> Result<Vec<u8>, UserError> {
     let mut files = files_of(dir)?;
+    let whole = pack_files(dir, files.clone())?;
+    let layout = Layout::of(&files);
+    let count = files.len();
+    // The skills of a coding assistant must not keep its agents from being pushed.
+    let foreign = &SKILL_FOLDERS[usize::from(layout.has_parts())..];
+    files.retain(|path, _| {
+        layout.is_role_file(path) || !foreign.iter().any(|folder| Path::new(path).starts_with(folder))
+    });
+    if files.len() == count || whole.len() as u64 <= BYTES_MAX && read(&whole).is_ok() {
+        return Ok(whole);
+    }
+    tracing::warn!(target: "anthill_notice", "the project's skills are left out: a pushed bundle has at most 2 MiB, and runs no scripts");
+    pack_files(dir, files)
+}
+
+fn pack_files(dir: &Path, mut files: Files) -> Result<Vec<u8>, UserError> {
     if !files.contains_key(MANIFEST) {
         // The wrapping directory carries the bundle's name.
         let name = name_of(dir);
@@ -182,7 +198,7 @@ fn runs_program(role: &RoleSpec) -> bool {
 
 /// How a tool could reach the daemon's machine, or what lies beside it; nothing where it could not.
 fn reach_of(run: &ToolRun) -> Option<&'static str> {
-    // A name never stands for a private address where pages are read.
+    // A name stands for a private address only if the operator allows that.
     let has_name = |host: &String| {
         let url = page_url::filled(&format!("https://{host}/"), &Map::new());
         url.is_ok_and(|url| url.domain().is_some())

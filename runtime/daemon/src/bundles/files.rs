@@ -10,8 +10,8 @@ use std::{fs, io};
 
 use anthill_bundle::folder::lock::LOCK;
 use anthill_bundle::folder::{
-    AGENT_FOLDERS, Files, Layout, MANIFEST, PART_FOLDERS, POLICY, PROGRAMS, ROLES, SERVERS, SKILLS, TOOLS,
-    bundle_name, is_ignored,
+    AGENT_FOLDERS, Files, Flaw, Layout, MANIFEST, PART_FOLDERS, POLICY, PROGRAMS, ROLES, SERVERS,
+    SKILL_FOLDERS, SKILLS, TOOLS, bundle_name, is_ignored,
 };
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -21,6 +21,9 @@ const FILES_MAX: usize = 512;
 
 /// Maximum size of one file.
 pub(super) const FILE_BYTES_MAX: u64 = 1024 * 1024;
+
+/// Maximum size of all files of skills.
+const SKILL_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Maximum number of directory entries that are examined.
 const ENTRIES_MAX: usize = 20_000;
@@ -49,24 +52,61 @@ enum Scope {
 
 /// Returns the files of the bundle in a directory, or a single agent file.
 pub(super) fn files_of(path: &Path) -> Result<Files, UserError> {
+    let (files, omitted) = files_and_omissions(path)?;
+    if let Some(first) = omitted.first() {
+        tracing::warn!(target: "anthill_notice", bundle = %path.display(), %first, "files of skills are ignored; see `anthill bundle check`");
+    }
+    Ok(files)
+}
+
+/// Returns the same, and a warning for each file of a skill that is left out. The bundle's roles may not need it.
+pub(super) fn files_and_omissions(path: &Path) -> Result<(Files, Vec<Flaw>), UserError> {
+    let mut omitted = Vec::new();
+    let mut files = own_files(path, &mut omitted)?;
+    let absolute = std::path::absolute(path).unwrap_or_default();
+    let agents = absolute
+        .ancestors()
+        .find(|folder| AGENT_FOLDERS.iter().any(|name| folder.ends_with(name)));
+    let project = agents.and_then(|agents| agents.ancestors().nth(2));
+    if path.is_dir() {
+        Listing::of(path)?.read_skills(&SKILL_FOLDERS, &mut files, &mut omitted);
+    }
+    // An agent such as `PROJECT/.claude/agents/reviewer.md` has the skills and the locked servers of its project.
+    if let Some(project) = project {
+        Listing::of(project)?.read_skills(&SKILL_FOLDERS[1..], &mut files, &mut omitted);
+        if project.join(LOCK).is_file() && !files.contains_key(LOCK) {
+            for name in [LOCK, SERVERS] {
+                files.insert(name.to_owned(), file_in(project, name)?);
+            }
+        }
+    }
+    Ok((files, omitted))
+}
+
+/// Returns the files of a bundle without its skills.
+fn own_files(path: &Path, omitted: &mut Vec<Flaw>) -> Result<Files, UserError> {
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned());
     if let Some(name) =
         name.filter(|_| path.is_file() && path.extension().is_some_and(|ending| ending == "md"))
     {
         let bytes = read_file(path).map_err(|error| invalid(path, &error))?;
-        return with_project_servers(path, Files::from([(name, bytes)]));
+        return Ok(Files::from([(name, bytes)]));
     }
-    let root = path.canonicalize().ok().filter(|root| root.is_dir());
-    let mut listing = Listing {
-        given: path,
-        root: root.ok_or_else(|| invalid(path, &"no such directory"))?,
-        found: BTreeMap::new(),
-        entries: 0,
-    };
+    let mut listing = Listing::of(path)?;
     let layout = listing.list()?;
-    listing.found.retain(|name, _| layout.contains(name));
-    let is_of_skill = |name: &String, _: &mut _| Path::new(name).starts_with(SKILLS);
-    let skills = listing.found.extract_if(.., is_of_skill).collect();
+    let misplaced = listing
+        .found
+        .keys()
+        .filter(|name| name.ends_with("/SKILL.md") && !layout.contains(name));
+    omitted.extend(misplaced.map(|name| Flaw {
+        file: name.clone(),
+        line: 0,
+        message: "the skill is ignored in this place".to_owned(),
+        remedy: "run its plugin's directory, or link it into `skills`".to_owned(),
+    }));
+    listing
+        .found
+        .retain(|name, _| layout.contains(name) && !is_of_skills(name));
     if listing.found.len() > FILES_MAX {
         return Err(invalid(
             path,
@@ -77,41 +117,13 @@ pub(super) fn files_of(path: &Path) -> Result<Files, UserError> {
         let bytes = read_file(&file?).map_err(|error| invalid(&path.join(&name), &error))?;
         Ok((name, bytes))
     });
-    let mut files: Files = files.collect::<Result<_, UserError>>()?;
-    files.extend(skill_files(path, skills));
-    with_project_servers(path, files)
-}
-
-/// Reads the files of skills. One that cannot be read is left out, because the bundle's roles may not need it.
-fn skill_files(path: &Path, found: Vec<(String, Result<PathBuf, UserError>)>) -> Files {
-    if found.len() > FILES_MAX {
-        tracing::warn!(target: "anthill_notice", bundle = %path.display(), "the skills are ignored: they have more than {FILES_MAX} files");
-        return Files::new();
-    }
-    let files = found.into_iter().filter_map(|(name, file)| {
-        let bytes =
-            file.and_then(|file| read_file(&file).map_err(|error| invalid(&path.join(&name), &error)));
-        let bytes = bytes
-            .inspect_err(|error| tracing::warn!(target: "anthill_notice", problem = error.message, "a file of a skill is ignored"));
-        Some((name, bytes.ok()?))
-    });
     files.collect()
 }
 
-/// Adds the locked MCP servers of the project whose agents are at this path, such as `PROJECT/.claude/agents/reviewer.md`.
-fn with_project_servers(path: &Path, mut files: Files) -> Result<Files, UserError> {
-    let path = std::path::absolute(path).unwrap_or_default();
-    let agents = path
-        .ancestors()
-        .find(|folder| AGENT_FOLDERS.iter().any(|name| folder.ends_with(name)));
-    let project = agents.and_then(|agents| agents.ancestors().nth(2));
-    if let Some(project) = project.filter(|project| project.join(LOCK).is_file() && !files.contains_key(LOCK))
-    {
-        for name in [LOCK, SERVERS] {
-            files.insert(name.to_owned(), file_in(project, name)?);
-        }
-    }
-    Ok(files)
+fn is_of_skills(name: &str) -> bool {
+    SKILL_FOLDERS
+        .iter()
+        .any(|folder| Path::new(name).starts_with(folder))
 }
 
 /// Reads one file of a directory.
@@ -126,7 +138,72 @@ pub(super) fn name_of(path: &Path) -> String {
     bundle_name(&path.to_string_lossy())
 }
 
-impl Listing<'_> {
+impl<'a> Listing<'a> {
+    fn of(given: &'a Path) -> Result<Self, UserError> {
+        let root = given.canonicalize().ok().filter(|root| root.is_dir());
+        Ok(Self {
+            given,
+            root: root.ok_or_else(|| invalid(given, &"no such directory"))?,
+            found: BTreeMap::new(),
+            entries: 0,
+        })
+    }
+
+    /// Reads the skills in these folders. Instructions come first, and then small files, so that a large skill displaces no other.
+    fn read_skills(mut self, folders: &[&str], files: &mut Files, omitted: &mut Vec<Flaw>) {
+        for folder in folders {
+            if let Err(error) = self.add(
+                folder,
+                if *folder == SKILLS {
+                    Scope::Tree
+                } else {
+                    Scope::Search
+                },
+            ) {
+                self.found.insert((*folder).to_owned(), Err(error));
+            }
+        }
+        // A project may have an unrelated folder of that name.
+        let has_skills = self.found.keys().any(|name| name.ends_with("/SKILL.md"));
+        let mut found = Vec::from_iter(self.found);
+        found.retain(|(name, file)| {
+            !name.ends_with("/*.md")
+                && (has_skills
+                    || file.is_err()
+                    || Path::new(name).extension().is_some_and(|ending| ending == "md"))
+        });
+        found.sort_by_cached_key(|(name, file)| {
+            (
+                !name.ends_with("/SKILL.md"),
+                file.as_ref()
+                    .ok()
+                    .and_then(|file| Some(file.metadata().ok()?.len())),
+            )
+        });
+        let mut total = 0;
+        for (name, file) in found {
+            let bytes = match file {
+                Ok(_) if total >= SKILL_BYTES_MAX => {
+                    Err(format!("the skills exceed {} MiB", SKILL_BYTES_MAX >> 20))
+                }
+                Ok(file) => read_file(&file).map_err(|error| error.to_string()),
+                Err(error) => Err(error.message),
+            };
+            match bytes {
+                Ok(bytes) => {
+                    total += bytes.len();
+                    files.insert(name, bytes);
+                }
+                Err(why) => omitted.push(Flaw {
+                    file: name,
+                    line: 0,
+                    message: format!("left out of the skills: {why}"),
+                    remedy: "keep a copy within the limits in the bundle, if agents need it".to_owned(),
+                }),
+            }
+        }
+    }
+
     /// Lists only as much of the directory as its layout requires.
     fn list(&mut self) -> Result<Layout, UserError> {
         // The manifest holds nothing private, so it may link anywhere.
@@ -154,11 +231,11 @@ impl Listing<'_> {
         if self.layout().has_parts() {
             for name in PART_FOLDERS
                 .into_iter()
-                .filter(|name| ![ROLES, TOOLS].contains(name))
+                .filter(|name| ![ROLES, TOOLS, SKILLS].contains(name))
             {
                 self.add(
                     name,
-                    if [PROGRAMS, SKILLS].contains(&name) {
+                    if name == PROGRAMS {
                         Scope::Tree
                     } else {
                         Scope::Files
@@ -257,7 +334,10 @@ impl Listing<'_> {
         // Every file of a program or a skill is read, and of agents only the Markdown.
         let may_be_hidden = match name.split('/').next() {
             Some(PROGRAMS | SERVERS) => false,
-            Some(SKILLS) => inside.iter().nth(1).is_some_and(|folder| folder == SKILLS),
+            _ if is_of_skills(name) => inside
+                .iter()
+                .nth(1)
+                .is_some_and(|folder| folder == SKILLS || folder == "skill"),
             _ => is_markdown || target.is_dir(),
         };
         if is_hidden && !may_be_hidden {

@@ -255,16 +255,10 @@ impl ServeConfig {
                 "invalid `serve.url` `{url}`: expected an address such as `https://ops.example.com/anthill`"
             ));
         }
-        let webhooks = self
-            .webhooks
-            .iter()
-            .map(|(name, webhook)| ("webhooks", name, webhook.check()));
-        let triggers = self
-            .triggers
-            .iter()
-            .map(|(name, trigger)| ("triggers", name, trigger.check()));
-        for (table, name, checked) in webhooks.chain(triggers) {
-            checked.or_else(|why| refused(format!("invalid `serve.{table}.{name}`: {why}")))?;
+        for (name, trigger) in &self.triggers {
+            trigger
+                .check()
+                .or_else(|why| refused(format!("invalid `serve.triggers.{name}`: {why}")))?;
         }
         self.check_access()?;
         self.check_shares()?;

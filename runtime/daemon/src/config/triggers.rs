@@ -32,9 +32,16 @@ pub struct TriggerConfig {
     /// The form of the signature: `standard` for Standard Webhooks, the default, or `github`. Since 0.1.
     #[serde(default)]
     pub form: Option<SignatureForm>,
-    /// The event types that start a job; all if empty. The type is GitHub's event name, or the body's `type`. Since 0.1.
+    /// The event types that start a job; all if empty. The type is the body's `type`, or GitHub's event name, alone or with an action as in
+    /// `issues.opened`. Since 0.1.
     #[serde(default)]
     pub events: BTreeSet<String>,
+    /// The GitHub accounts whose events start a job; all if empty. `*` matches any text and `!` excludes, as in `!*[bot]`. Since 0.1.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub senders: Vec<String>,
+    /// Maximum size of a webhook's body, up to 25 MiB. Defaults to 1 MiB. Since 0.1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub body_bytes_max: Option<usize>,
 }
 
 /// The handling of a scheduled time while the previous job is open.
@@ -73,6 +80,7 @@ impl Schedule {
         // A list of hours then runs once on the day that summer time ends, as in Vixie cron.
         let parser = CronParser::builder()
             .year(Year::Disallowed)
+            .sloppy_ranges(true)
             .fixed_time_rule(FixedTimeRule::NoWildcard)
             .build();
         Ok(Self {
@@ -109,11 +117,51 @@ impl TriggerConfig {
             .transpose()
     }
 
+    /// Whether an event starts a job. Only GitHub's have an action and a sender.
+    pub(crate) fn takes(&self, event: &str, action: &str, sender: &str) -> bool {
+        let sender = sender.to_lowercase();
+        let fits = |pattern: &&String| {
+            let pattern = pattern.trim_start_matches(['!', '@']).to_lowercase();
+            pattern.split_once('*').map_or(sender == pattern, |(start, end)| {
+                sender.starts_with(start) && sender.ends_with(end)
+            })
+        };
+        let (excluded, listed): (Vec<_>, Vec<_>) =
+            self.senders.iter().partition(|pattern| pattern.starts_with('!'));
+        let is_wanted = self.events.is_empty()
+            || self.events.contains(event)
+            || self.events.contains(&format!("{event}.*"))
+            || self.events.contains(&format!("{event}.{action}"));
+        is_wanted && !excluded.iter().any(fits) && (listed.is_empty() || listed.iter().any(fits))
+    }
+
+    /// Returns a warning if another cron would run the schedule on other days.
+    pub(crate) fn dialect_warning(&self) -> Option<String> {
+        let cron = self.cron.as_deref()?;
+        let [.., day, _, weekday] = cron.split_whitespace().collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        if day == "?" && weekday.starts_with(|first: char| first.is_ascii_digit()) {
+            return Some(format!(
+                "the schedule `{cron}` counts Monday as 1, and Quartz counts Sunday as 1: write the names of the days"
+            ));
+        }
+        let has_both =
+            [day, weekday].iter().all(|field| !["*", "?"].contains(field)) && !weekday.starts_with('+');
+        (has_both && (day.starts_with('*') || weekday.starts_with('*'))).then(|| format!("the schedule `{cron}` runs if the day or the weekday matches, and Vixie cron needs both: for both write `+{weekday}`, and for either replace `*` by a range"))
+    }
+
     pub(super) fn check(&self) -> Result<(), String> {
         let is_schedule = self.cron.is_some() || self.timezone.is_some() || self.overlap.is_some();
-        let is_webhook = !self.secrets.is_empty() || self.form.is_some() || !self.events.is_empty();
+        let is_webhook = !self.secrets.is_empty()
+            || self.form.is_some()
+            || !self.events.is_empty()
+            || self.body_bytes_max.is_some();
         match self.schedule()? {
             _ if is_schedule && is_webhook => Err("`cron`, `timezone` and `overlap` cannot be combined with `secrets`, `form` and `events`: use two triggers".to_owned()),
+            _ if !self.senders.is_empty() && self.form != Some(SignatureForm::Github) => Err("`senders` needs `form = \"github\"`".to_owned()),
+            _ if self.senders.iter().any(|pattern| pattern.matches('*').count() > 1) => Err("an entry of `senders` may have only one `*`".to_owned()),
+            _ if self.body_bytes_max.is_some_and(|bytes| !(1..=25 << 20).contains(&bytes)) => Err("invalid `body_bytes_max`: expected 1 to 26214400".to_owned()),
             None if self.secrets.is_empty() => Err("set `cron` for a schedule, or `secrets` for an incoming webhook".to_owned()),
             Some(schedule) if schedule.after(Timestamp(0)).is_none() => Err("`cron` names no date that exists".to_owned()),
             _ => Ok(()),

@@ -4,19 +4,20 @@ use std::collections::BTreeSet;
 
 use anthill_contracts::id::TenantId;
 use anthill_contracts::secret::SecretRef;
-use anthill_text::page_url;
+use anthill_text::network::NetworkRules;
 use reqwest::Url;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// An endpoint that receives Standard Webhooks.
+/// An endpoint that is notified of events.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct WebhookConfig {
-    /// The endpoint's URL. A host name requires `https` and must resolve to a public address; write a private address
-    /// literally. Since 0.1.
+    /// The endpoint's URL, or `env:NAME` or `file:/PATH` if it is a secret. A host name requires `https` and a public address, unless
+    /// `network.private` lists it. Since 0.1.
     pub url: String,
     /// Signing secrets, each as `env:NAME` or `file:/PATH`. A message has one signature for each. Since 0.1.
+    #[serde(default)]
     pub secrets: Vec<SecretRef>,
     /// The events to send; all if empty. Since 0.1.
     #[serde(default)]
@@ -24,6 +25,9 @@ pub struct WebhookConfig {
     /// The tenant whose events are sent. Defaults to all tenants. Since 0.1.
     #[serde(default)]
     pub tenant: Option<TenantId>,
+    /// The form of a message: `standard`, the default, or `slack`, which needs no `secrets`. Since 0.1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub form: Option<MessageForm>,
 }
 
 /// The type of an event.
@@ -49,22 +53,34 @@ pub enum EventType {
     JobPaused,
 }
 
+/// The form of an endpoint's messages.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum MessageForm {
+    /// Standard Webhooks.
+    Standard,
+    /// A line of text for an incoming webhook of Slack.
+    Slack,
+}
+
 impl WebhookConfig {
-    /// Applies the rules of HTTP tools to the URL. An error does not repeat its path, which may hold a token.
-    pub(super) fn check(&self) -> Result<(), String> {
-        let url = Url::parse(&self.url).map_err(|error| format!("`url` is not a URL: {error}"))?;
+    pub(super) fn check(&self, rules: &NetworkRules) -> Result<(), String> {
+        if self.url.parse::<SecretRef>().is_err() {
+            Self::checked_url(&self.url, rules)?;
+        }
+        if self.secrets.is_empty() && self.form != Some(MessageForm::Slack) {
+            return Err("`secrets` is empty: name one, such as `env:WEBHOOK_SECRET`".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Applies the rules of HTTP tools to a URL. An error does not repeat its path, which may hold a token.
+    pub(crate) fn checked_url(text: &str, rules: &NetworkRules) -> Result<Url, String> {
+        let url = Url::parse(text).map_err(|error| format!("`url` is not a URL: {error}"))?;
         if !url.username().is_empty() || url.password().is_some() {
             return Err("`url` must not contain a user name or password".to_owned());
         }
-        if self.secrets.is_empty() {
-            return Err("`secrets` is empty: name one, such as `env:WEBHOOK_SECRET`".to_owned());
-        }
-        let own = format!(
-            "{}:{}",
-            url.host_str().unwrap_or_default(),
-            url.port_or_known_default().unwrap_or_default()
-        );
-        page_url::refusal(&url, &[own]).map_or(Ok(()), |why| {
+        rules.refusal_of_endpoint(&url).map_or(Ok(url), |why| {
             Err(format!(
                 "{why}, or a literal address such as `http://127.0.0.1:8080`"
             ))

@@ -39,6 +39,7 @@ use anthill_postgres::control::PgControl;
 use anthill_postgres::facts::PgFacts;
 use anthill_postgres::store::PgStore;
 use anthill_store::{NodeDirectory, SqliteStore};
+use anthill_text::network::NetworkRules;
 use rustix::process::geteuid;
 use tokio::time::sleep;
 
@@ -83,6 +84,7 @@ pub(super) struct Ground {
     pub(super) data_dir: PathBuf,
     /// What `[serve]` says now.
     pub(super) live: LiveConfig,
+    network: NetworkRules,
     /// The policy. It outlives the node, so that an edited file takes effect only through a reload.
     policy: Arc<LivePolicy>,
     /// Reads the configuration anew.
@@ -133,6 +135,7 @@ impl Ground {
         let owner = geteuid().as_raw();
         let keys = Keys::open(Arc::clone(&control) as _, Arc::clone(&clock), owner).await?;
         let manager = Manager::of_environment();
+        let network = startup.config.network.rules();
         let live = LiveConfig::new(startup.config.serve.clone());
         let files = startup.config.serve.tls.clone();
         let certificate = files.map(|files| DaemonCertificate::open(files, Arc::clone(&clock)));
@@ -164,6 +167,7 @@ impl Ground {
             manager,
             data_dir: data_dir.clone(),
             live,
+            network,
             policy,
             reloader,
             gate: LiveGate::default(),
@@ -518,6 +522,7 @@ fn inspector(
             clock: Arc::clone(&own.clock),
         },
         webhooks: Webhooks {
+            network: ground.network.clone(),
             store: Arc::clone(&own.store),
             control: Arc::clone(&ground.control) as _,
             cluster: cluster.clone(),

@@ -57,11 +57,18 @@ impl Secrets {
             |content: &[u8], tag: &[u8]| self.0.iter().any(|key| hmac::verify(key, content, tag).is_ok());
         match form {
             SignatureForm::Standard => {
-                let (id, seconds) = (header("webhook-id")?, header("webhook-timestamp")?);
+                // Svix sends the same form under its own names.
+                let prefix = if headers.contains_key("webhook-signature") {
+                    "webhook"
+                } else {
+                    "svix"
+                };
+                let id = header(&format!("{prefix}-id"))?;
+                let seconds = header(&format!("{prefix}-timestamp"))?;
                 let is_fresh = seconds.parse::<u64>().ok()?.abs_diff(now.0 / 1000) <= TOLERANCE_SECONDS;
                 let content = signed_content(id, seconds, body);
                 // Each one costs a pass over the body.
-                let signatures = header("webhook-signature")?
+                let signatures = header(&format!("{prefix}-signature"))?
                     .split(' ')
                     .filter_map(|one| one.strip_prefix("v1,"))
                     .take(8);

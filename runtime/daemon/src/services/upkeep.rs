@@ -109,6 +109,13 @@ impl UpkeepService {
         tenants.extend(self.accounts.statements().await.unwrap_or_default().into_keys());
         keys.chain(bundles)
             .chain(self.serve.now().open_entries_warning(tenants))
+            .chain(
+                self.serve
+                    .now()
+                    .triggers
+                    .values()
+                    .filter_map(crate::config::TriggerConfig::dialect_warning),
+            )
             .chain(certificate.unwrap_or_default())
             .chain(database)
             .chain(self.reloader.cluster_warnings())

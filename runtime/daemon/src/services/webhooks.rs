@@ -11,8 +11,7 @@ use tokio::time::sleep;
 use tracing::debug;
 
 use super::rows;
-use super::signing::Secrets;
-use crate::config::{SignatureForm, WebhookConfig};
+use crate::config::WebhookConfig;
 
 mod cursor;
 mod events;
@@ -95,13 +94,13 @@ impl Webhooks {
     pub(crate) async fn status(&self) -> Result<Vec<WebhookStatus>, StoreError> {
         let mut all = Vec::new();
         for (name, config) in &self.serve.now().webhooks {
-            let secrets = Secrets::read(&self.vault, &config.secrets, SignatureForm::Standard).await;
+            let target = self.target(config).await;
             let (_, cursor) =
                 rows::load::<cursor::Cursor>(&*self.control, ControlSpace::Webhooks, name).await?;
             all.push(WebhookStatus {
                 name: name.clone(),
                 retrying: sender::retries(&*self.control, name, 1000).await?.len() as u64,
-                problem: secrets.err().or(cursor.and_then(|cursor| cursor.problem)),
+                problem: target.err().or(cursor.and_then(|cursor| cursor.problem)),
             });
         }
         Ok(all)

@@ -1,4 +1,4 @@
-//! One call of a tool: its rounds of questions, its cancellation, and its result as text.
+//! One call of a tool: its rounds of questions and its cancellation.
 //!
 //! A question ends the call without an effect. The person's answer comes back as an argument whose name is derived from the
 //! question, so it answers no other. The call then starts over, which gives the server's state for the question a second time.
@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::ports::mcp::{ANSWER_PREFIX, McpCall};
-use anthill_contracts::ports::tool::{OwnTool, WriteOutcome, canonical_json};
-use anthill_contracts::trace::TraceParent;
+use anthill_contracts::ports::tool::{OwnTool, ToolContext, WriteOutcome, canonical_json};
 use rmcp::model::{
     CallToolRequest, CallToolRequestParams, CancelledNotificationParam, ClientRequest, ErrorCode, RequestId,
     RequestParamsMeta as _,
@@ -18,6 +17,7 @@ use rmcp::{Peer, RoleClient, ServiceError};
 use serde_json::{Value, json};
 
 use super::connection::Connection;
+use super::results::text_of;
 
 /// Most times that a server may ask for input in one call.
 const ROUNDS_MAX: usize = 10;
@@ -46,12 +46,12 @@ pub(super) async fn call(
     locked: &OwnTool,
     call: &McpCall,
     arguments: &Value,
-    span: Option<TraceParent>,
+    context: &ToolContext,
 ) -> WriteOutcome {
     let reporter = &connection.reporter;
     let mut params = CallToolRequestParams::new(call.tool.clone());
     params.arguments = locked.declared(arguments).as_object().cloned();
-    if let Some(span) = span {
+    if let Some(span) = context.span {
         params.set_traceparent(&span.to_string());
     }
     for _ in 0..ROUNDS_MAX {
@@ -67,7 +67,7 @@ pub(super) async fn call(
             _ if result["isError"] == true => {
                 // The protocol does not say that a write which failed has changed nothing.
                 let (text, is_harmless) = (
-                    reporter.redact(&text_of(&result)),
+                    reporter.redact(&text_of(&result, context.needs_whole)),
                     call.server.errors_have_no_effect,
                 );
                 return if is_harmless || !locked.effect.writes() {
@@ -76,7 +76,7 @@ pub(super) async fn call(
                     WriteOutcome::Unknown(format!("the server reported an error: {text}"))
                 };
             }
-            _ => return WriteOutcome::Done(reporter.redact(&text_of(&result))),
+            _ => return WriteOutcome::Done(reporter.redact(&text_of(&result, context.needs_whole))),
         }
         let mut responses = BTreeMap::new();
         for (id, request) in result["inputRequests"].as_object().into_iter().flatten() {
@@ -150,26 +150,6 @@ fn question(server: &str, message: &str, asked: &Value, name: &str) -> String {
         "the MCP server `{server}` asks: {message} (to answer, approve with `--set {name}=JSON`, an object with these fields: {})",
         asked["requestedSchema"]["properties"]
     )
-}
-
-/// Returns the text of a result. Other content is only named, because tool results are text.
-fn text_of(result: &Value) -> String {
-    let blocks = result["content"].as_array().into_iter().flatten().map(|block| {
-        let text = block["text"]
-            .as_str()
-            .or_else(|| block["resource"]["text"].as_str());
-        let (kind, uri) = (block["type"].as_str().unwrap_or("content"), block["uri"].as_str());
-        match (text, uri) {
-            (Some(text), _) => text.to_owned(),
-            (None, Some(uri)) => format!("[{kind}: {uri}]"),
-            (None, None) => format!("[{kind} omitted]"),
-        }
-    });
-    let text = blocks.collect::<Vec<_>>().join("\n");
-    match &result["structuredContent"] {
-        structured if text.is_empty() && !structured.is_null() => structured.to_string(),
-        _ => text,
-    }
 }
 
 /// Returns the text of any outcome.

@@ -15,10 +15,11 @@ use anthill_contracts::ports::tool::{WriteOutcome, canonical_json};
 use anthill_text::redact::{Redactor, is_secret};
 use rmcp::model::PaginatedRequestParams;
 use rmcp::model::{
-    ClientCapabilities, ClientConfig, Implementation, ProgressNotificationParam, ProtocolVersion,
+    ClientCapabilities, ClientConfig, ErrorCode, Implementation, ProgressNotificationParam, ProtocolVersion,
 };
 use rmcp::service::{
-    ClientCacheConfig, ClientLifecycleMode, ClientServiceExt as _, NotificationContext, RunningService,
+    ClientCacheConfig, ClientInitializeError, ClientLifecycleMode, ClientServiceExt as _,
+    NotificationContext, RunningService,
 };
 use rmcp::transport::StreamableHttpClientTransport;
 use rmcp::{ClientHandler, Peer, RoleClient};
@@ -29,7 +30,7 @@ use super::http::{Refusal, SessionClient, cause, refusal};
 use super::launch::{Launched, blocked, launch};
 use super::pipes::{Pipes, Symptom};
 
-/// Maximum time for the handshake, which includes ten seconds for an older server that ignores the current one.
+/// The time for the handshake, unless the server may be silent for longer. It includes ten seconds for an older server that ignores the current one.
 const HANDSHAKE_MAX: Duration = Duration::from_mins(1);
 
 /// How long a list of tools is trusted for reads. The current revision does not announce changes unasked.
@@ -130,6 +131,7 @@ impl ClientHandler for Handler {
             serde_json::from_value(json!({ "elicitation": { "form": {} } }));
         let client = Implementation::new("anthill", env!("CARGO_PKG_VERSION"));
         ClientConfig::new(capabilities.unwrap_or_default(), client)
+            .with_protocol_version(ProtocolVersion::V_2025_11_25)
     }
 
     async fn on_progress(&self, report: ProgressNotificationParam, _: NotificationContext<RoleClient>) {
@@ -157,6 +159,19 @@ impl Connection {
         server: &McpServer,
         files: &Arc<ProgramFiles>,
     ) -> Result<Self, WriteOutcome> {
+        let lifecycle = ClientLifecycleMode::Auto {
+            preferred_versions: vec![ProtocolVersion::V_2026_07_28],
+            legacy_version: None,
+        };
+        Self::open_with(ports, server, files, lifecycle).await
+    }
+
+    async fn open_with(
+        ports: &Ports,
+        server: &McpServer,
+        files: &Arc<ProgramFiles>,
+        lifecycle: ClientLifecycleMode,
+    ) -> Result<Self, WriteOutcome> {
         let given = (ports.clone(), server.clone(), Arc::clone(files));
         let launching = tokio::task::spawn_blocking(move || launch(&given.0, &given.1, &given.2));
         let (launched, secrets) = launching
@@ -174,10 +189,9 @@ impl Connection {
             reporter: reporter.clone(),
             is_list_stale: AtomicBool::default(),
         };
-        let lifecycle = ClientLifecycleMode::Auto {
-            preferred_versions: vec![ProtocolVersion::V_2026_07_28],
-            legacy_version: Some(ProtocolVersion::V_2025_11_25),
-        };
+        let is_first = matches!(lifecycle, ClientLifecycleMode::Auto { .. });
+        let silence_max = Duration::from_secs(server.silence_seconds_max.into());
+        let limit = HANDSHAKE_MAX.max(silence_max);
         let has_session = Arc::new(AtomicBool::new(matches!(launched, Launched::Process(_))));
         let handshake = async {
             match launched {
@@ -194,12 +208,18 @@ impl Connection {
                 }
             }
         };
-        let service = match tokio::time::timeout(HANDSHAKE_MAX, Box::pin(handshake)).await {
+        let service = match tokio::time::timeout(limit, Box::pin(handshake)).await {
             Ok(Ok(service)) => service,
             Ok(Err(error)) if error.is_authorization_required() => return Err(reporter.unauthorized()),
+            Ok(Err(error)) if is_first && let Some(other) = other_handshake(&error) => {
+                return Box::pin(Self::open_with(ports, server, files, other)).await;
+            }
             Ok(Err(error)) => return Err(reporter.outcome("is unavailable", &error, WriteOutcome::NotSent)),
             Err(_) => {
-                let what = format!("did not start within {} s", HANDSHAKE_MAX.as_secs());
+                let what = format!(
+                    "did not start within {} s: raise its `silence_seconds_max`",
+                    limit.as_secs()
+                );
                 return Err(WriteOutcome::NotSent(reporter.failure(&what)));
             }
         };
@@ -209,7 +229,7 @@ impl Connection {
         Ok(Self {
             service,
             reporter,
-            silence_max: Duration::from_secs(server.silence_seconds_max.into()),
+            silence_max,
             credentials: Redactor::new(secrets.filter(|(name, value)| is_secret(name, value))),
             clock: SystemClock::new(),
             tools: Mutex::default(),
@@ -288,5 +308,23 @@ impl Connection {
             }
         }
         Err(failed("lists too many tools"))
+    }
+}
+
+/// Returns the one handshake to try on a new connection, after the detection of the revision has failed.
+fn other_handshake(error: &ClientInitializeError) -> Option<ClientLifecycleMode> {
+    match error {
+        // A slow server has read both handshakes, and took the first.
+        ClientInitializeError::JsonRpcError(error)
+            if error.code == ErrorCode::UNSUPPORTED_PROTOCOL_VERSION =>
+        {
+            Some(ClientLifecycleMode::Discover {
+                preferred_versions: vec![ProtocolVersion::V_2026_07_28],
+            })
+        }
+        // An older one may answer an unknown method with anything, or exit.
+        _ => refusal(error)
+            .is_none()
+            .then_some(ClientLifecycleMode::Initialize),
     }
 }

@@ -10,6 +10,7 @@ use anthill_contracts::ports::clock::{Clock as _, SystemClock};
 use anthill_text::retry_after;
 use futures::stream::BoxStream;
 use reqwest::header::{HeaderName, HeaderValue};
+use reqwest::redirect::Policy;
 use rmcp::ServiceError;
 use rmcp::model::ClientJsonRpcMessage;
 use rmcp::service::ClientInitializeError;
@@ -30,6 +31,24 @@ pub(super) enum Refusal {
     SessionEnded,
     Unauthorized,
     Final,
+}
+
+/// Follows redirects that keep the request and stay on its server, because the headers have secrets.
+pub(super) fn redirects() -> Policy {
+    Policy::custom(|attempt| {
+        let origin = attempt.url().origin();
+        if matches!(attempt.status().as_u16(), 307 | 308)
+            && attempt.previous().iter().all(|url| url.origin() == origin)
+        {
+            return Policy::default().redirect(attempt);
+        }
+        let problem = format!(
+            "it redirects to `{}{}`: write that as its `url` if you trust it",
+            origin.ascii_serialization(),
+            attempt.url().path()
+        );
+        attempt.error(problem)
+    })
 }
 
 /// Returns the refusal that an error stands for, if any.

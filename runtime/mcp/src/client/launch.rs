@@ -8,8 +8,9 @@ use anthill_contracts::ports::mcp::{McpServer, McpTransport};
 use anthill_contracts::ports::program::{Process, ProgramFiles};
 use anthill_contracts::ports::tool::WriteOutcome;
 use anthill_contracts::secret::SecretRef;
+use anthill_text::network::NetworkRules;
 use anthill_text::redact::is_secret;
-use anthill_text::{page_url, variables};
+use anthill_text::variables;
 use reqwest::Url;
 use reqwest::header::{HeaderName, HeaderValue};
 use rmcp::transport::streamable_http_client::StreamableHttpClientTransportConfig;
@@ -133,7 +134,7 @@ pub(super) fn launch(
             })?)
         }
         McpTransport::Http { url, headers } => {
-            let url = endpoint(&expander.text(url)?).map_err(unusable)?;
+            let url = endpoint(&expander.text(url)?, &ports.network).map_err(unusable)?;
             let mut sent = HashMap::new();
             for (name, value) in expander.map(headers)? {
                 let header = HeaderName::try_from(&name)
@@ -155,23 +156,23 @@ pub(super) fn launch(
                 .max_sse_event_size(RESPONSE_BYTES_MAX)
                 // It would send a call again.
                 .reinit_on_expired_session(false);
-            Launched::Endpoint((ports.http)().map_err(unusable)?, Box::new(config))
+            Launched::Endpoint(
+                (ports.http)(&ports.network, Some(super::http::redirects()))
+                    .map_err(|why| unusable(format!("cannot be reached: {why}")))?,
+                Box::new(config),
+            )
         }
     };
     Ok((launched, expander.secrets))
 }
 
 /// Checks a URL by the rules of HTTP tools. `localhost` counts as the loopback address written out.
-fn endpoint(text: &str) -> Result<Url, String> {
+fn endpoint(text: &str, rules: &NetworkRules) -> Result<Url, String> {
     let mut url = Url::parse(text).map_err(|error| format!("has an invalid `url`: {error}"))?;
     if url.scheme() == "http" && url.host_str() == Some("localhost") {
         let _ = url.set_host(Some("127.0.0.1"));
     }
-    let (host, port) = (
-        url.host_str().unwrap_or_default(),
-        url.port_or_known_default().unwrap_or_default(),
-    );
-    let refusal = page_url::refusal(&url, &[format!("{host}:{port}")]);
+    let refusal = rules.refusal_of_endpoint(&url);
     refusal.map_or(Ok(url), |refusal| Err(format!("cannot be used: {refusal}")))
 }
 

@@ -7,6 +7,7 @@ use anthill_contracts::ports::program::{Heard, Process, Told};
 use rmcp::RoleClient;
 use rmcp::model::{ClientJsonRpcMessage, ServerJsonRpcMessage};
 use rmcp::transport::Transport;
+use serde_json::{Map, Value};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -112,16 +113,47 @@ async fn pump(
             Heard::Ended(exit) => return symptom.set(format!("it ended with {}", exit.words())),
         };
         // Many servers print a banner or a log on their output, which harms no call.
-        if let Ok(message) = serde_json::from_slice(&line) {
+        let line = String::from_utf8_lossy(&line);
+        let line = line.trim_start_matches('\u{feff}').trim();
+        if let Some(message) = serde_json::from_str(line).ok().or_else(|| repaired(line)) {
             if received.send(message).await.is_err() {
                 return;
             }
-        } else if !line.trim_ascii().is_empty() {
-            let noise: String = redact(&String::from_utf8_lossy(&line))
-                .chars()
-                .take(NOISE_CHARS_MAX)
-                .collect();
+        } else if !line.is_empty() {
+            let noise: String = redact(line).chars().take(NOISE_CHARS_MAX).collect();
+            // Its call would otherwise wait for the timeout.
+            if is_meant_as_response(line) {
+                return symptom.set(format!("it sent an invalid response: {noise}"));
+            }
             symptom.set(format!("it printed a line that is no MCP message: {noise}"));
         }
     }
+}
+
+/// Reads a response that lacks its version, or has a null beside its result or error.
+fn repaired(line: &str) -> Option<ServerJsonRpcMessage> {
+    let mut fields: Map<String, Value> = serde_json::from_str(line).ok()?;
+    fields.retain(|_, value| !value.is_null());
+    fields.insert("jsonrpc".to_owned(), "2.0".into());
+    // A line of a log may have such keys too.
+    let has = |part: &str, key: &str| fields.get(part).is_some_and(|part| !part[key].is_null());
+    let is_response = has("error", "code")
+        || ["content", "tools", "capabilities"]
+            .iter()
+            .any(|key| has("result", key));
+    (is_response && fields.len() == 3 && fields.contains_key("id"))
+        .then(|| serde_json::from_value(fields.into()).ok())?
+}
+
+fn is_meant_as_response(line: &str) -> bool {
+    let starts = ["\"jsonrpc\"", "\"id\"", "\"result\"", "\"error\""];
+    let is_message = line
+        .strip_prefix('{')
+        .is_some_and(|rest| starts.iter().any(|key| rest.trim_start().starts_with(key)));
+    let [has_version, has_id, has_result, has_error] = starts.map(|key| line.contains(key));
+    let is_unasked = || {
+        serde_json::from_str::<Value>(line)
+            .is_ok_and(|message| message["id"].is_null() || !message["method"].is_null())
+    };
+    is_message && has_version && has_id && (has_result || has_error) && !is_unasked()
 }

@@ -203,7 +203,7 @@ async fn repeat(call: &NextCall<'_>, reads: &[ToolCall]) -> Result<bool, WriteOu
         let Some((tool, ToolRun::Mcp(run))) = tool.map(|tool| (tool, &tool.run)) else {
             return Ok(false);
         };
-        match calls::call(call.connection, tool, run, &read.args, call.context.span).await {
+        match calls::call(call.connection, tool, run, &read.args, call.context).await {
             WriteOutcome::Done(_) => {}
             outcome @ (WriteOutcome::Later { .. } | WriteOutcome::Blocked(_)) => return Err(outcome),
             _ => return Ok(false),

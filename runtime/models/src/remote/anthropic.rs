@@ -52,7 +52,7 @@ pub(crate) fn body(wire: &Wire<'_>) -> Value {
 }
 
 fn tool(tool: &ToolSpec) -> Value {
-    json!({ "name": tool.name, "description": tool.description, "input_schema": tool.schema })
+    json!({ "name": tool.name, "description": tool.description, "input_schema": super::tool_schema::accepted(&tool.schema) })
 }
 
 fn messages(wire: &Wire<'_>) -> Vec<Value> {

@@ -104,7 +104,7 @@ fn earlier_call(call: &ToolCall) -> Value {
 fn tool(tool: &ToolSpec) -> Value {
     let mut function = json!({ "name": tool.name, "description": tool.description });
     // Given to the macro, a value is written and read again.
-    function["parameters"] = Value::clone(&tool.schema);
+    function["parameters"] = super::tool_schema::accepted(&tool.schema);
     json!({ "type": "function", "function": function })
 }
 

@@ -66,7 +66,7 @@ fn tool(tool: &ToolSpec) -> Value {
         "type": "function",
         "name": tool.name,
         "description": tool.description,
-        "parameters": tool.schema,
+        "parameters": super::tool_schema::accepted(&tool.schema),
         "strict": false,
     })
 }

@@ -94,6 +94,17 @@ pub(super) struct Pattern {
 }
 
 impl Pattern {
+    /// Returns its text if it has a class that is ASCII in other CEL engines, and Unicode here.
+    pub(super) fn with_unicode_class(&self) -> Option<&str> {
+        let source = self.regex.as_str();
+        let has_class = source
+            .replace(r"\\", "")
+            .split('\\')
+            .skip(1)
+            .any(|escape| escape.starts_with(['d', 'D', 'w', 'W', 's', 'S', 'b', 'B']));
+        (has_class && !source.contains("(?-u") && !source.contains("(?u")).then_some(source)
+    }
+
     /// Compiles a pattern, or returns the problem and its remedy.
     pub(super) fn compile(source: &str) -> Result<Self, String> {
         if source.len() > PATTERN_BYTES_MAX {

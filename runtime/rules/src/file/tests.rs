@@ -119,3 +119,18 @@ fn a_rule_covers_a_tool_by_every_name_that_grants_it() {
         );
     }
 }
+
+#[test]
+fn a_class_that_other_engines_read_as_ascii_gets_a_warning() {
+    for (pattern, warnings) in [(r"^\d+$", 1), (r"(?u)^\d+$", 0), (r"[0-9]\\d", 0)] {
+        let text =
+            format!("[[rules]]\nname = 'a'\ndecision = 'allow'\nwhen = 'args.id.matches(r\"{pattern}\")'");
+        assert_eq!(
+            PolicyFile::parse(&text, Author::Operator)
+                .expect("a policy")
+                .dialect_warnings()
+                .count(),
+            warnings
+        );
+    }
+}

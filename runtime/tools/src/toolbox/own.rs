@@ -18,6 +18,7 @@ use anthill_contracts::ports::tool::{
     McpClient, OwnTool, ToolCall, ToolContext, ToolFunctions, ToolOutput, ToolRun, WriteOutcome,
 };
 use anthill_contracts::secret::Vault;
+use anthill_text::network::NetworkRules;
 use jsonschema::Validator;
 use serde_json::Value;
 
@@ -54,6 +55,8 @@ pub struct OwnToolPorts {
     pub mcp: Option<Arc<dyn McpClient>>,
     /// The tools that are functions.
     pub functions: ToolFunctions,
+    /// The hosts that HTTP tools may reach.
+    pub network: NetworkRules,
 }
 
 /// Carries tools of bundles out.
@@ -67,8 +70,8 @@ pub(super) struct OwnToolRunner {
 impl OwnToolRunner {
     pub(super) fn new(ports: OwnToolPorts) -> Self {
         Self {
+            pages: Pages::under(&ports.network),
             ports,
-            pages: Pages::default(),
             validators: Mutex::default(),
         }
     }
@@ -136,7 +139,7 @@ impl OwnToolRunner {
                     outcome => read_from(outcome),
                 },
                 ToolRun::ApplyPatch(_) => Err(ToolOutput::failure("it only writes")),
-                ToolRun::SkillText(texts) => skills::read(texts, args),
+                ToolRun::SkillText(texts) => skills::read(texts, args, context.needs_whole),
                 ToolRun::SkillScript(shell) => skills::run(&self.ports.programs, shell, context, args).await,
             }
         };

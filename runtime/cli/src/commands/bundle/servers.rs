@@ -61,8 +61,9 @@ pub(super) fn install(common: &Common, dir: &Path, console: &mut Console) -> Res
 /// Records the tools of the servers. A server that fails keeps its earlier entries.
 pub(super) fn lock(common: &Common, dir: &Path, console: &mut Console) -> Result<u8, Failure> {
     let (reading, old) = bundles::read_servers(dir)?;
-    let data_dir = common.begin(None)?.config.data.dir;
-    let client = boot::mcp_client(Arc::new(bundles::host(&data_dir)), &data_dir);
+    let config = common.begin(None)?.config;
+    let client = boot::mcp_client(Arc::new(bundles::host(&config.data.dir)), &config.data.dir)
+        .with_network(config.network.rules());
     let (files, mut new, mut problems) = (Arc::new(reading.files), Lock::default(), Vec::new());
     // A disabled server keeps the effects that a person has chosen.
     let named = old

@@ -38,3 +38,20 @@ fn a_short_or_plain_secret_is_invalid() {
         assert!(key_of(secret, SignatureForm::Standard).is_none());
     }
 }
+
+#[test]
+fn svix_headers_are_standard_ones() {
+    let secrets = secrets(&["a"]);
+    let mut headers = HeaderMap::new();
+    for (name, value) in [
+        ("svix-id", "one"),
+        ("svix-timestamp", "1"),
+        ("svix-signature", &secrets.sign("one", "1", b"{}")),
+    ] {
+        headers.insert(name, value.parse().expect("a header"));
+    }
+    assert_eq!(
+        secrets.verify(SignatureForm::Standard, &headers, b"{}", Timestamp(0)),
+        Some("one")
+    );
+}

@@ -29,7 +29,7 @@ use crate::config::{LiveConfig, SignatureForm, TriggerConfig};
 use crate::metrics;
 use crate::services::signing::Secrets;
 
-/// Maximum size of a body.
+/// Maximum size of a body, unless its trigger sets another.
 const BODY_BYTES_MAX: usize = 1024 * 1024;
 
 /// The time within which a body must arrive.
@@ -41,6 +41,14 @@ pub(crate) struct Incoming {
     pub(crate) serve: LiveConfig,
     pub(crate) vault: Arc<dyn Vault>,
     pub(crate) clock: Arc<dyn Clock>,
+}
+
+/// The fields by which GitHub's events are filtered.
+#[derive(Default, serde::Deserialize)]
+#[serde(default)]
+struct GithubEvent {
+    action: Value,
+    sender: Value,
 }
 
 impl Front for Incoming {
@@ -80,7 +88,8 @@ impl Incoming {
             .get(name)
             .filter(|trigger| trigger.cron.is_none())
             .ok_or_else(rejected)?;
-        let (form, body) = (trigger.form.unwrap_or_default(), read(body).await?);
+        let form = trigger.form.unwrap_or_default();
+        let body = read(body, trigger.body_bytes_max.unwrap_or(BODY_BYTES_MAX)).await?;
         let secrets = Secrets::read(&self.vault, &trigger.secrets, form)
             .await
             .map_err(|problem| unavailable(name, &problem))?;
@@ -89,7 +98,13 @@ impl Incoming {
             .ok_or_else(rejected)?;
         let (event, payload) = event_of(form, &head.headers, &body);
         let is_ping = form == SignatureForm::Github && event == "ping";
-        if is_ping || !trigger.events.is_empty() && !trigger.events.contains(&event) {
+        let about: GithubEvent = (form == SignatureForm::Github)
+            .then(|| serde_json::from_slice(&payload).ok())
+            .flatten()
+            .unwrap_or_default();
+        let [action, sender] =
+            [&about.action, &about.sender["login"]].map(|field| field.as_str().unwrap_or_default());
+        if is_ping || !trigger.takes(&event, action, sender) {
             metrics::trigger("skipped");
             return Ok(None);
         }
@@ -97,7 +112,17 @@ impl Incoming {
         // The sender is no operator, and the error may name files of this machine.
         self.start((name, trigger), delivery, archive)
             .await
-            .map_err(|problem| unavailable(name, &problem.message))
+            .map_err(|problem| {
+                if problem.code == &codes::INPUT_EMPTY {
+                    // The sender would retry a 503 for days.
+                    UserError::new(
+                        &codes::REQUEST_INVALID,
+                        "the body has no text for the trigger's job",
+                    )
+                } else {
+                    unavailable(name, &problem.message)
+                }
+            })
     }
 
     async fn start(
@@ -124,17 +149,19 @@ impl Incoming {
     }
 }
 
-async fn read(body: Body) -> Result<Bytes, UserError> {
+async fn read(body: Body, bytes_max: usize) -> Result<Bytes, UserError> {
     let too_large = || {
         UserError::new(
             &codes::FILE_TOO_LARGE,
-            format!("the body exceeds the limit of {BODY_BYTES_MAX} bytes"),
+            format!(
+                "the body exceeds the limit of {bytes_max} bytes, which is the trigger's `body_bytes_max`"
+            ),
         )
     };
-    if body.size_hint().lower() > BODY_BYTES_MAX as u64 {
+    if body.size_hint().lower() > bytes_max as u64 {
         return Err(too_large());
     }
-    let reading = tokio::time::timeout(BODY_TIMEOUT, body::to_bytes(body, BODY_BYTES_MAX)).await;
+    let reading = tokio::time::timeout(BODY_TIMEOUT, body::to_bytes(body, bytes_max)).await;
     reading
         .map_err(|_| UserError::new(&codes::REQUEST_INVALID, "the body did not arrive in time"))?
         .map_err(|_| too_large())

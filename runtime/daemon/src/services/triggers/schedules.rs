@@ -46,6 +46,7 @@ impl Schedules {
     /// Starts jobs for as long as it is polled.
     pub(crate) async fn run(self) {
         let (mut retry_at, mut failing, mut serve) = (HashMap::new(), HashSet::new(), self.serve.now());
+        let mut warned = HashSet::new();
         loop {
             let previous = std::mem::replace(&mut serve, self.serve.now());
             for name in previous.triggers.keys().filter(|name| {
@@ -59,6 +60,14 @@ impl Schedules {
                 {
                     warn!(trigger = name, %error, "cannot remove the state of a former schedule");
                 }
+            }
+            for warning in serve
+                .triggers
+                .values()
+                .filter_map(TriggerConfig::dialect_warning)
+                .filter(|warning| warned.insert(warning.clone()))
+            {
+                warn!(warning, "another cron would read a schedule differently");
             }
             retry_at.retain(|_, at| *at > self.clock.mono());
             for (name, trigger) in serve.triggers.iter().filter(|_| self.cluster.is_leader()) {

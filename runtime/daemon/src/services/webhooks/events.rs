@@ -26,6 +26,39 @@ pub(super) struct Message {
     pub(super) body: String,
 }
 
+impl Message {
+    /// Returns the body for Slack.
+    pub(super) fn for_slack(&self) -> String {
+        let body: Value = serde_json::from_str(&self.body).unwrap_or_default();
+        let field = |name: &str| {
+            body["data"][name]
+                .as_str()
+                .unwrap_or_default()
+                .replace('&', "&amp;")
+                .replace('<', "&lt;")
+                .replace('>', "&gt;")
+        };
+        let what = match self.kind {
+            EventType::ApprovalWanted => format!("waits for approval of `{}`", field("tool")),
+            EventType::EffectInDoubt => "has a write that may or may not have happened".to_owned(),
+            EventType::QuestionAsked => "has a question".to_owned(),
+            EventType::BudgetSpent => format!(
+                "has spent the {} budget of `{}`",
+                field("budget"),
+                field("dimension")
+            ),
+            EventType::JobEnded => format!("has ended: {} {}", field("status"), field("reason")),
+            EventType::JobPaused => format!("has paused: {}", field("reason")),
+        };
+        let link = field(if body["data"]["url"].is_null() {
+            "job_id"
+        } else {
+            "url"
+        });
+        json!({ "text": format!("The job `{}` of `{}` {}\n{link}", field("job_name"), self.tenant, what.trim_end()) }).to_string()
+    }
+}
+
 /// An event that an endpoint may want.
 pub(super) struct Notice {
     /// The call that must still wait for approval. Policy decides again after an approval, which is no new request.

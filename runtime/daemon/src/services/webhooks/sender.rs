@@ -13,19 +13,20 @@ use anthill_contracts::ports::calls::CallFilter;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore};
 use anthill_contracts::ports::store::{JobRow, StoreError};
-use anthill_contracts::secret::Vault;
+use anthill_contracts::secret::{SecretRef, Vault};
 use anthill_store::Engine;
+use anthill_text::network::NetworkRules;
 use anthill_tools::toolbox::http_client;
 use futures::future::join_all;
 use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
-use reqwest::{Client, StatusCode};
+use reqwest::{Client, StatusCode, Url};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use tracing::{debug, warn};
 
 use super::cursor::{Cursor, Scans};
 use super::events::{self, Message, Notice};
-use crate::config::{LiveConfig, SignatureForm, WebhookConfig};
+use crate::config::{LiveConfig, MessageForm, SignatureForm, WebhookConfig};
 use crate::metrics;
 use crate::services::cluster::Cluster;
 use crate::services::rows;
@@ -72,12 +73,30 @@ pub(crate) struct Webhooks {
     pub(crate) control: Arc<dyn ControlStore>,
     pub(crate) cluster: Cluster,
     pub(crate) serve: LiveConfig,
+    pub(crate) network: NetworkRules,
     /// The URL of the daemon's own port.
     pub(crate) own_url: Arc<OnceLock<String>>,
     pub(crate) vault: Arc<dyn Vault>,
     pub(crate) clock: Arc<dyn Clock>,
     /// The time before any job resumed, from which a new endpoint gets events.
     pub(crate) started_at: Timestamp,
+}
+
+impl Webhooks {
+    /// Reads the URL and the secrets of an endpoint.
+    pub(super) async fn target(&self, config: &WebhookConfig) -> Result<(Url, Secrets), String> {
+        let vault = Arc::clone(&self.vault);
+        let url = match config.url.parse::<SecretRef>() {
+            Ok(secret) => tokio::task::spawn_blocking(move || vault.value(&secret))
+                .await
+                .map_err(|error| error.to_string())??,
+            Err(_) => config.url.clone(),
+        };
+        Ok((
+            WebhookConfig::checked_url(&url, &self.network)?,
+            Secrets::read(&self.vault, &config.secrets, SignatureForm::Standard).await?,
+        ))
+    }
 }
 
 /// A message with its attempts so far.
@@ -130,7 +149,7 @@ pub(super) async fn run(service: &Webhooks, name: &str, config: &WebhookConfig, 
         service,
         name,
         config,
-        client: http_client(),
+        client: http_client(&service.network, None),
         cursor: Cursor {
             until: since,
             ..Cursor::default()
@@ -348,11 +367,11 @@ impl Sender<'_> {
 
     /// Attempts each delivery, and stores a retry for those that fail.
     async fn deliver(&mut self, deliveries: Vec<Delivery>) -> Result<(), StoreError> {
-        let secrets = Secrets::read(&self.service.vault, &self.config.secrets, SignatureForm::Standard).await;
+        let target = self.service.target(self.config).await;
         let outcomes = join_all(
             deliveries
                 .iter()
-                .map(|delivery| self.attempt(&delivery.message, &secrets)),
+                .map(|delivery| self.attempt(&delivery.message, &target)),
         )
         .await;
         for (mut delivery, outcome) in deliveries.into_iter().zip(outcomes) {
@@ -395,7 +414,11 @@ impl Sender<'_> {
         Ok(())
     }
 
-    async fn attempt(&self, message: &Message, secrets: &Result<Secrets, String>) -> Result<(), Failure> {
+    async fn attempt(
+        &self,
+        message: &Message,
+        target: &Result<(Url, Secrets), String>,
+    ) -> Result<(), Failure> {
         if let Some(outage) = &self.outage {
             return Err(outage.clone());
         }
@@ -403,22 +426,25 @@ impl Sender<'_> {
             problem: problem.chars().take(300).collect(),
             ..Failure::default()
         };
-        let (client, secrets) = (
-            self.client.as_ref().map_err(failure)?,
-            secrets.as_ref().map_err(failure)?,
-        );
+        let client = self.client.as_ref().map_err(failure)?;
+        let (url, secrets) = target.as_ref().map_err(failure)?;
+        let body = if self.config.form == Some(MessageForm::Slack) {
+            message.for_slack()
+        } else {
+            message.body.clone()
+        };
         let seconds = (self.service.clock.now().0 / 1000).to_string();
         let request = client
-            .post(&self.config.url)
+            .post(url.clone())
             .timeout(REQUEST_TIMEOUT)
             .header(CONTENT_TYPE, "application/json")
             .header("webhook-id", &message.id)
             .header(
                 "webhook-signature",
-                secrets.sign(&message.id, &seconds, message.body.as_bytes()),
+                secrets.sign(&message.id, &seconds, body.as_bytes()),
             )
             .header("webhook-timestamp", seconds)
-            .body(message.body.clone());
+            .body(body);
         let response = request.send().await.map_err(|error| Failure {
             is_own: !error.is_connect(),
             ..failure(&cause_of(&error.without_url()))

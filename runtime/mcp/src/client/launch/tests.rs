@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn plain_http_needs_an_address_and_a_url_has_no_login() {
-    let checked = |url| endpoint(url).map(String::from);
+    let checked = |url| endpoint(url, &NetworkRules::default()).map(String::from);
     assert_eq!(
         checked("http://localhost:3000/mcp").as_deref(),
         Ok("http://127.0.0.1:3000/mcp")

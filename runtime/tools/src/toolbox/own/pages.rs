@@ -2,8 +2,7 @@
 //!
 //! The client follows no redirect by itself: each one is held to the list again, and only the host of the tool's own
 //! URL is sent its secrets. Names of hosts are looked up here, so the client connects to the addresses that were
-//! checked. For the same reason no proxy is used: it would look names up by itself. A page of a private network can be
-//! read where the list has its address and not a name.
+//! checked. A page of a private network can be read where the list has its address, or the operator allows its name.
 //!
 //! A page is only read, so an error that may pass counts as an unknown outcome: the next attempt asks again. Writes
 //! obey the same address rules; see [`sends`].
@@ -19,6 +18,7 @@ use anthill_contracts::ports::clock::{Clock as _, SystemClock};
 use anthill_contracts::ports::tool::{HttpCall, ToolOutput};
 use anthill_contracts::secret::Vault;
 use anthill_contracts::trace::{TRACEPARENT, TraceParent};
+use anthill_text::network::NetworkRules;
 use anthill_text::redact::Redactor;
 use anthill_text::{encoding, page_url, retry_after};
 use reqwest::dns::Resolve;
@@ -30,7 +30,7 @@ use rustls::crypto::{CryptoProvider, ring};
 use rustls_platform_verifier::BuilderVerifierExt as _;
 use serde_json::{Map, Value};
 
-use self::names::{PrivateName, PublicNames, SystemNames};
+use self::names::{AdmittedNames, PrivateName, SystemNames, checked_proxy};
 use super::{Patience, RESULT_BYTES_MAX, beginning_of_failure, too_long};
 
 mod names;
@@ -47,6 +47,7 @@ pub(super) struct Pages {
     sender: OnceLock<Result<Client, String>>,
     /// Looks names of hosts up.
     names: Arc<dyn Resolve>,
+    rules: NetworkRules,
 }
 
 /// Names of headers and their values.
@@ -69,8 +70,9 @@ impl<'a> Request<'a> {
         url: Url,
         span: Option<TraceParent>,
         vault: &Arc<dyn Vault>,
+        rules: &NetworkRules,
     ) -> Result<Self, ToolOutput> {
-        check_host(&url, call)?;
+        check_host(&url, call, rules)?;
         let secrets = secrets(call, vault).await?;
         // `Bearer TOKEN` may come back without its first word.
         let parts = secrets.iter().flat_map(|(name, value)| {
@@ -129,6 +131,14 @@ impl Pages {
             client: OnceLock::new(),
             sender: OnceLock::new(),
             names,
+            rules: NetworkRules::default(),
+        }
+    }
+
+    pub(super) fn under(rules: &NetworkRules) -> Self {
+        Self {
+            rules: rules.clone(),
+            ..Self::default()
         }
     }
 
@@ -140,7 +150,14 @@ impl Pages {
         vault: &Arc<dyn Vault>,
     ) -> Result<String, ToolOutput> {
         let url = page_url::filled(&page.url, args.as_object().unwrap_or(&Map::new()));
-        let request = Request::new(page, url.map_err(|text| invalid(&text))?, span, vault).await?;
+        let request = Request::new(
+            page,
+            url.map_err(|text| invalid(&text))?,
+            span,
+            vault,
+            &self.rules,
+        )
+        .await?;
         let mut patience = Patience::new(page.seconds_max);
         loop {
             let followed = self.follow(&request).await;
@@ -165,11 +182,11 @@ impl Pages {
 
     /// Returns the final response to a `GET`, and the number of redirects that led to it.
     async fn follow(&self, request: &Request<'_>) -> Result<(Response, usize), ToolOutput> {
-        let client = self.client.get_or_init(|| built(self.builder()));
+        let client = self.client.get_or_init(|| built(self.builder()?));
         let client = client.as_ref().map_err(ToolOutput::failure)?;
         let mut url = request.url.clone();
         for hops in 0..=HOPS_MAX {
-            check_host(&url, request.call)?;
+            check_host(&url, request.call, &self.rules)?;
             let mut hop = client.get(url.clone());
             if url.origin() == request.url.origin() {
                 hop = hop.headers(request.headers.clone());
@@ -186,18 +203,27 @@ impl Pages {
     }
 
     /// The settings that both clients share.
-    fn builder(&self) -> ClientBuilder {
-        Client::builder()
+    fn builder(&self) -> Result<ClientBuilder, String> {
+        let builder = Client::builder()
             .user_agent(concat!("anthill/", env!("CARGO_PKG_VERSION")))
             .redirect(Policy::none())
             .no_proxy()
-            .dns_resolver(PublicNames(Arc::clone(&self.names)))
+            .dns_resolver(AdmittedNames(Arc::clone(&self.names), self.rules.clone()));
+        Ok(match self.rules.proxy.clone().transpose()? {
+            Some(proxy) => builder.proxy(checked_proxy(proxy, self.rules.clone())),
+            None => builder,
+        })
     }
 }
 
-/// Returns a client that obeys the address rules of tools. It follows no redirect, and sends no request twice.
-pub fn http_client() -> Result<Client, String> {
-    built(Pages::default().builder().retry(reqwest::retry::never()))
+/// Returns a client that obeys the address rules of tools. It retries no request, and follows only these redirects.
+pub fn http_client(rules: &NetworkRules, redirects: Option<Policy>) -> Result<Client, String> {
+    built(
+        Pages::under(rules)
+            .builder()?
+            .redirect(redirects.unwrap_or_else(Policy::none))
+            .retry(reqwest::retry::never()),
+    )
 }
 
 fn built(builder: ClientBuilder) -> Result<Client, String> {
@@ -221,8 +247,10 @@ pub(super) fn invalid(text: &str) -> ToolOutput {
     ToolOutput::failure(beginning_of_failure(text))
 }
 
-fn check_host(url: &Url, call: &HttpCall) -> Result<(), ToolOutput> {
-    page_url::refusal(url, &call.hosts).map_or(Ok(()), |refusal| Err(ToolOutput::failure(refusal)))
+fn check_host(url: &Url, call: &HttpCall, rules: &NetworkRules) -> Result<(), ToolOutput> {
+    rules
+        .refusal(url, &call.hosts)
+        .map_or(Ok(()), |refusal| Err(ToolOutput::failure(refusal)))
 }
 
 /// The values that a page's headers take from elsewhere.

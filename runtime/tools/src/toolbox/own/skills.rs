@@ -8,6 +8,7 @@ use anthill_contracts::ports::tool::{ToolContext, ToolOutput};
 use serde_json::Value;
 
 use super::programs;
+use crate::toolbox::output::OUTPUT_BYTES_MAX;
 
 /// The file with a skill's instructions.
 const INSTRUCTIONS: &str = "SKILL.md";
@@ -19,8 +20,34 @@ const IN_DIRECTORY: &str = r#"cd "$0" && exec "$@" 2>&1"#;
 /// Maximum size of a script's arguments. A command that cannot be started would pause the whole job.
 const ARGUMENTS_BYTES_MAX: usize = 16 * 1024;
 
+/// Returns a page of a skill's file, or all the rest for a caller that `needs_whole`.
+pub(super) fn read(
+    texts: &BTreeMap<String, String>,
+    args: &Value,
+    needs_whole: bool,
+) -> Result<String, ToolOutput> {
+    const MARKER_BYTES: usize = 128;
+    let text = file(texts, args)?;
+    let start = text.floor_char_boundary(
+        args["offset"]
+            .to_string()
+            .trim_end_matches(".0")
+            .parse()
+            .unwrap_or(0),
+    );
+    if needs_whole || text.len() - start <= OUTPUT_BYTES_MAX {
+        return Ok(text[start..].to_owned());
+    }
+    let end = text.floor_char_boundary(start + OUTPUT_BYTES_MAX - MARKER_BYTES);
+    Ok(format!(
+        "{}\n[cut at byte {end} of {}; read the rest with `offset` {end}]",
+        &text[start..end],
+        text.len()
+    ))
+}
+
 /// Returns a file of a skill. The instructions come with a list of the other files.
-pub(super) fn read(texts: &BTreeMap<String, String>, args: &Value) -> Result<String, ToolOutput> {
+fn file(texts: &BTreeMap<String, String>, args: &Value) -> Result<String, ToolOutput> {
     let (name, path) = target(args);
     let prefix = format!("{name}/");
     let files = texts.keys().filter_map(|file| file.strip_prefix(&prefix));

@@ -115,6 +115,7 @@ async fn output_of((run, args): (ToolRun, &Value), result: Option<Value>, needs_
         success: None,
     };
     let ports = OwnToolPorts {
+        network: NetworkRules::default(),
         mcp: None,
         functions: BTreeMap::new(),
         programs: Arc::new(Scripts),

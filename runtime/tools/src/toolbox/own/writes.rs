@@ -194,7 +194,14 @@ impl Write<'_> {
         let mut values = self.call.args.as_object().cloned().unwrap_or_default();
         values.insert(KEY_PLACEHOLDER.to_owned(), key.as_str().into());
         let url = page_url::filled_for_write(&http.url, &values).map_err(|text| invalid(&text))?;
-        let mut request = Request::new(http, url, self.context.span, &self.runner.ports.vault).await?;
+        let mut request = Request::new(
+            http,
+            url,
+            self.context.span,
+            &self.runner.ports.vault,
+            &self.runner.ports.network,
+        )
+        .await?;
         if let (ToolRun::Http(_), Some(header)) = (&self.tool.run, &self.tool.key) {
             request.add_key(&header.name, &key)?;
         }

@@ -1,12 +1,14 @@
-//! Name resolution for HTTP tools: a host name may lead to public addresses only.
+//! Name resolution for HTTP tools: a host name may lead to public addresses only, unless the operator allows more.
 
 use std::error::Error;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
-use anthill_text::page_url;
+use anthill_text::network::NetworkRules;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use reqwest::{Proxy, Url};
 
 /// A name that stands for no public address.
 #[derive(Debug)]
@@ -17,7 +19,7 @@ impl fmt::Display for PrivateName {
         write!(
             f,
             "`{}` resolves to a loopback or private address, which is allowed only if `hosts` and `url` name the \
-             address itself",
+             address itself, or the operator lists it in `network.private`",
             self.0
         )
     }
@@ -37,22 +39,55 @@ impl Resolve for SystemNames {
     }
 }
 
-/// Keeps the public ones of the addresses that are found for a name.
-pub(super) struct PublicNames(pub(super) Arc<dyn Resolve>);
+/// The longest lookup of a name that a proxy will resolve. Behind one, outside names often get no answer.
+const LOOKUP_MAX: Duration = Duration::from_secs(3);
 
-impl Resolve for PublicNames {
+/// Keeps those of a name's addresses that the rules admit.
+pub(super) struct AdmittedNames(pub(super) Arc<dyn Resolve>, pub(super) NetworkRules);
+
+impl Resolve for AdmittedNames {
     fn resolve(&self, name: Name) -> Resolving {
-        let asked = name.as_str().to_owned();
-        let finding = self.0.resolve(name);
+        let names = Arc::clone(&self.0);
+        let rules = self.1.clone();
         Box::pin(async move {
-            let public: Vec<SocketAddr> = finding
-                .await?
-                .filter(|found| page_url::is_public(found.ip()))
-                .collect();
-            if public.is_empty() {
+            let asked = name.as_str().to_owned();
+            let is_admitted = |found: &SocketAddr| rules.admits(&asked, found.ip());
+            let Some(Ok(proxy)) = rules.proxy.as_ref().filter(|_| !rules.lists(&asked)) else {
+                let admitted: Vec<SocketAddr> = names.resolve(name).await?.filter(is_admitted).collect();
+                return if admitted.is_empty() {
+                    Err(PrivateName(asked).into())
+                } else {
+                    Ok(Box::new(admitted.into_iter()) as Addrs)
+                };
+            };
+            if asked != PROXY
+                && let Ok(Ok(mut found)) = tokio::time::timeout(LOOKUP_MAX, names.resolve(name)).await
+                && !found.all(|found| is_admitted(&found))
+            {
                 return Err(PrivateName(asked).into());
             }
-            Ok(Box::new(public.into_iter()) as Addrs)
+            names
+                .resolve(
+                    proxy
+                        .host_str()
+                        .unwrap_or_default()
+                        .trim_matches(['[', ']'])
+                        .parse()?,
+                )
+                .await
         })
     }
+}
+
+/// The name of the proxy in a request for a literal address.
+const PROXY: &str = "proxy.invalid";
+
+/// Returns a proxy that goes by the name of each request's host. So the resolver still checks that name, and then answers with the proxy's address.
+pub(super) fn checked_proxy(proxy: Url, rules: NetworkRules) -> Proxy {
+    Proxy::custom(move |url| {
+        let mut renamed = proxy.clone();
+        // The name comes from a URL, so it is valid.
+        let _ = renamed.set_host(url.domain().or(Some(PROXY)));
+        (!rules.is_direct(url)).then_some(renamed)
+    })
 }

@@ -49,7 +49,7 @@ impl Pages {
 
     fn sending(&self, request: &Request<'_>, body: Map<String, Value>) -> Result<RequestBuilder, String> {
         let client = self.sender.get_or_init(|| {
-            let builder = self.builder().http1_only().connect_timeout(CONNECT_TIMEOUT);
+            let builder = self.builder()?.http1_only().connect_timeout(CONNECT_TIMEOUT);
             built(builder.pool_max_idle_per_host(0).retry(reqwest::retry::never()))
         });
         let method = match request.call.method {

@@ -129,6 +129,7 @@ impl Rig {
             files: Arc::default(),
         };
         let ports = OwnToolPorts {
+            network: anthill_text::network::NetworkRules::default(),
             mcp: None,
             functions: BTreeMap::new(),
             programs: Arc::new(Machine),

@@ -448,7 +448,7 @@ async fn of_the_addresses_of_a_name_only_the_public_ones_are_asked() {
     let public = "93.184.216.34";
     for private in PRIVATE {
         let answers = vec![vec![private], vec![private, public, private], vec![public]];
-        let names = PublicNames(Arc::new(Turns(Mutex::new(answers))));
+        let names = AdmittedNames(Arc::new(Turns(Mutex::new(answers))), NetworkRules::default());
         let find = async || {
             let name = "api.example.org".parse().expect("a name");
             let found = names.resolve(name).await.ok()?;

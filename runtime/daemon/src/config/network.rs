@@ -1,0 +1,58 @@
+//! `[network]`: private hosts and the proxy for HTTP tools, MCP servers and webhooks.
+
+use anthill_text::network::NetworkRules;
+use reqwest::Url;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The reach of HTTP tools, MCP servers and webhooks.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct NetworkConfig {
+    /// Private hosts that every tenant's bundles may reach by name: names, `*.DOMAIN`, or ranges such as `10.0.0.0/8`. Since 0.1.
+    pub private: Vec<String>,
+    /// The proxy for all other names, as `http://HOST:PORT` or `env:NAME`. Since 0.1.
+    pub proxy: Option<String>,
+}
+
+impl NetworkConfig {
+    /// Returns the rules. An invalid entry allows nothing, and an invalid proxy fails each request.
+    pub fn rules(&self) -> NetworkRules {
+        let mut rules = NetworkRules::default();
+        for entry in &self.private {
+            let _ = rules.allow(entry);
+        }
+        rules.proxy = self
+            .proxy
+            .as_deref()
+            .map(|proxy| match proxy.strip_prefix("env:") {
+                Some(name) => proxy_at(&super::key_from_environment(name).ok_or_else(|| {
+                    format!("`network.proxy` needs the environment variable `{name}`: set it")
+                })?),
+                None => proxy_at(proxy),
+            });
+        rules
+    }
+
+    pub(super) fn check(&self) -> Result<(), String> {
+        for entry in &self.private {
+            NetworkRules::default()
+                .allow(entry)
+                .map_err(|why| format!("invalid `network.private` entry {why}"))?;
+        }
+        // A command that only talks to the daemon need not have the variable.
+        self.proxy
+            .iter()
+            .filter(|proxy| !proxy.starts_with("env:"))
+            .try_for_each(|proxy| proxy_at(proxy).map(drop))
+    }
+}
+
+/// An error does not repeat the text, which may have a password.
+fn proxy_at(text: &str) -> Result<Url, String> {
+    let scheme = if text.contains("://") { "" } else { "http://" };
+    Url::parse(&format!("{scheme}{text}"))
+        .ok()
+        .filter(|url| url.scheme() == "http")
+        .ok_or_else(|| "invalid `network.proxy`: expected `http://HOST:PORT` or `env:NAME`".to_owned())
+}

@@ -1,0 +1,68 @@
+//! The result of a call as text. Images and audio are only named.
+
+use serde_json::Value;
+
+/// Returns the content, and the structured content unless it is the same. A program parses the text, so nothing is added to it.
+pub(super) fn text_of(result: &Value, is_for_program: bool) -> String {
+    let blocks = blocks_of(&result["content"]);
+    let text = blocks.join("\n");
+    let structured = &result["structuredContent"];
+    // SDKs wrap a value that is no object in one with a single key.
+    let wrapped = structured
+        .as_object()
+        .filter(|fields| fields.len() == 1)
+        .and_then(|fields| fields.values().next());
+    let is_same = |value: &Value| {
+        is_written(value, &text)
+            || *value == result["content"]
+            || value.as_array().is_some_and(|items| {
+                items.len() == blocks.len()
+                    && items
+                        .iter()
+                        .zip(&blocks)
+                        .all(|(item, block)| is_written(item, block))
+            })
+    };
+    let has_other_keys = || {
+        result.as_object().is_none_or(|fields| {
+            fields
+                .keys()
+                .any(|key| !["_meta", "isError", "resultType"].contains(&key.as_str()))
+        })
+    };
+    match structured {
+        Value::Null if result["content"].is_null() && has_other_keys() => result.to_string(),
+        Value::Null => text,
+        _ if text.is_empty() => structured.to_string(),
+        _ if is_same(structured) || wrapped.is_some_and(is_same) || is_for_program => text,
+        _ => format!("{text}\n{structured}"),
+    }
+}
+
+fn is_written(value: &Value, text: &str) -> bool {
+    value == text || serde_json::from_str::<Value>(text).is_ok_and(|parsed| parsed == *value)
+}
+
+fn blocks_of(content: &Value) -> Vec<String> {
+    let blocks = content
+        .as_array()
+        .map_or(std::slice::from_ref(content), Vec::as_slice);
+    blocks
+        .iter()
+        .filter(|block| !block.is_null())
+        .map(|block| {
+            let text = [block, &block["text"], &block["resource"]["text"]]
+                .into_iter()
+                .find_map(Value::as_str);
+            match (text, block["type"].as_str(), block["uri"].as_str()) {
+                (Some(text), ..) => text.to_owned(),
+                (_, Some(kind), Some(uri)) => format!("[{kind}: {uri}]"),
+                (_, Some(kind), _) if kind != "text" => format!("[{kind} omitted]"),
+                _ => block.to_string(),
+            }
+        })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests;

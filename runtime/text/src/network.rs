@@ -1,0 +1,117 @@
+//! The operator's exceptions to the rule that a host name must lead to a public address, and the proxy.
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use url::{Host, Url};
+
+use crate::page_url;
+
+/// Clouds' metadata services. No name may lead to them, even in an allowed range.
+const METADATA: [&str; 7] = [
+    "169.254.0.0/16",
+    "fe80::/10",
+    "100.100.100.200/32",
+    "168.63.129.16/32",
+    "192.0.0.192/32",
+    "fd00:ec2::/32",
+    "fd20:ce::254/128",
+];
+
+/// The rules for HTTP tools, MCP servers and webhooks. The default allows nothing private.
+#[derive(Clone, Default)]
+pub struct NetworkRules {
+    /// Names in lower case. One that starts with a dot stands for all below it.
+    names: Vec<String>,
+    ranges: Vec<IpNet>,
+    /// The proxy, or why it cannot be used.
+    pub proxy: Option<Result<Url, String>>,
+}
+
+impl NetworkRules {
+    /// Allows a name, the names below one as in `*.corp.example`, an address or a range.
+    pub fn allow(&mut self, entry: &str) -> Result<(), String> {
+        if let Some(range) = entry
+            .parse()
+            .ok()
+            .or_else(|| Some(entry.parse::<IpAddr>().ok()?.into()))
+        {
+            self.ranges.push(range);
+            return Ok(());
+        }
+        let below = entry.strip_prefix("*.").or_else(|| entry.strip_prefix('.'));
+        match Host::parse(below.unwrap_or(entry).trim_end_matches('.')) {
+            Ok(Host::Domain(name)) if !name.contains(['*', ',']) => {
+                self.names.push(format!("{}{name}", below.map_or("", |_| ".")));
+            }
+            _ => {
+                return Err(format!(
+                    "`{entry}`: expected a name without a port, `*.DOMAIN`, or a range such as `10.0.0.0/8`"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the operator has listed a name.
+    pub fn lists(&self, name: &str) -> bool {
+        let name = name.trim_end_matches('.');
+        self.names
+            .iter()
+            .any(|listed| name == listed || listed.starts_with('.') && name.ends_with(listed))
+    }
+
+    /// Whether a name may lead to an address.
+    pub fn admits(&self, name: &str, address: IpAddr) -> bool {
+        let address = address.to_canonical();
+        let is_listed = self.lists(name) || self.ranges.iter().any(|range| range.contains(&address));
+        page_url::is_public(address)
+            || is_listed
+                && !METADATA
+                    .into_iter()
+                    .flat_map(str::parse::<IpNet>)
+                    .any(|range| range.contains(&address))
+    }
+
+    /// Whether a URL is requested without the proxy.
+    pub fn is_direct(&self, url: &Url) -> bool {
+        match url.host() {
+            Some(Host::Ipv4(address)) => !page_url::is_public(address.into()),
+            Some(Host::Ipv6(address)) => !page_url::is_public(address.into()),
+            _ => url.domain().is_some_and(|name| self.lists(name)),
+        }
+    }
+
+    /// Like [`page_url::refusal`], but a listed name needs no encryption.
+    pub fn refusal(&self, url: &Url, hosts: &[String]) -> Option<String> {
+        let Some(name) = url.domain().filter(|_| url.scheme() == "http") else {
+            return page_url::refusal(url, hosts);
+        };
+        if !self.lists(name) {
+            return Some(format!(
+                "invalid URL `http://{name}`: expected `https`, or a name that the operator lists in `network.private`"
+            ));
+        }
+        let mut encrypted = url.clone();
+        // Neither can fail for a URL with a host.
+        let _ = encrypted
+            .set_scheme("https")
+            .and_then(|()| encrypted.set_port(url.port_or_known_default()));
+        page_url::refusal(&encrypted, hosts)
+    }
+
+    /// The same for a URL that is its own list of hosts.
+    pub fn refusal_of_endpoint(&self, url: &Url) -> Option<String> {
+        self.refusal(
+            url,
+            &[format!(
+                "{}:{}",
+                url.host_str().unwrap_or_default(),
+                url.port_or_known_default().unwrap_or_default()
+            )],
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests;

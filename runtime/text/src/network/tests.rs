@@ -1,0 +1,58 @@
+//! Tests of the rules alone. Nothing is requested.
+
+use super::*;
+
+fn rules() -> NetworkRules {
+    let mut rules = NetworkRules::default();
+    for entry in [
+        "CRM.corp",
+        "*.svc.cluster.local",
+        "10.1.0.0/16",
+        "100.64.0.0/10",
+        "fd00::/8",
+    ] {
+        rules.allow(entry).expect("a valid entry");
+    }
+    rules
+}
+
+#[test]
+fn a_private_address_needs_a_listed_name_or_range_and_metadata_stays_closed() {
+    for (name, address, is_admitted) in [
+        ("crm.corp", "192.168.0.1", true),
+        ("a.b.svc.cluster.local.", "172.16.0.1", true),
+        ("any.example", "::ffff:10.1.2.3", true),
+        ("any.example", "10.2.0.1", false),
+        ("xcrm.corp", "192.168.0.1", false),
+        ("xsvc.cluster.local", "127.0.0.1", false),
+        ("crm.corp", "169.254.169.254", false),
+        ("any.example", "100.100.100.200", false),
+        ("any.example", "fd00:ec2::254", false),
+    ] {
+        let address = address.parse().expect("an address");
+        assert_eq!(rules().admits(name, address), is_admitted, "{name} at {address}");
+        assert!(!NetworkRules::default().admits(name, address));
+    }
+    for entry in ["", "*", "a*.corp", "crm:80", "https://crm", "10.0.0.0/33", "a,b"] {
+        assert!(rules().allow(entry).is_err(), "{entry}");
+    }
+}
+
+#[test]
+fn a_listed_name_is_requested_directly_and_may_use_plain_http_on_the_port_of_its_tool() {
+    let hosts = ["crm.corp:80", "other.corp:80"].map(str::to_owned);
+    for (url, expected) in [
+        ("http://crm.corp/", [true, true]),
+        ("http://crm.corp:81/", [true, false]),
+        ("http://me@crm.corp/", [true, false]),
+        ("http://other.corp/", [false, false]),
+        ("http://10.9.9.9/", [true, false]),
+    ] {
+        let url = url.parse().expect("a URL");
+        assert_eq!(
+            [rules().is_direct(&url), rules().refusal(&url, &hosts).is_none()],
+            expected,
+            "{url}"
+        );
+    }
+}
