@@ -198,7 +198,7 @@ impl Whole<'_> {
             let here = if parsed
                 .renderings
                 .iter()
-                .all(|passage| parse::fields::is_only_omission(&passage.text))
+                .all(|passage| parse::fields::is_only_data(&passage.text, matches!(format, Format::Json)))
             {
                 Found::Nothing
             } else {

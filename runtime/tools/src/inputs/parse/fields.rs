@@ -17,6 +17,9 @@ const PROSE_WORDS: usize = 4;
 /// Data without white space from this length on is no text: pictures and files in letters. Signed links and tokens are shorter.
 const BLOB_CHARS: usize = 4000;
 
+/// The same for a piece of Base64 that is alone in its chunk.
+const PIECE_CHARS: usize = 256;
+
 /// Most characters of a name that is kept.
 const NAME_CHARS_MAX: usize = 80;
 
@@ -149,12 +152,17 @@ pub(super) fn omission(data: &str, start: usize) -> Letters {
         .collect()
 }
 
-/// Whether a passage is that note, at most with a name.
-pub(in crate::inputs) fn is_only_omission(passage: &str) -> bool {
+/// Whether a passage is that note, at most with a name, or the middle of encoded data that spans several small chunks.
+pub(in crate::inputs) fn is_only_data(passage: &str, is_json: bool) -> bool {
     let start = passage
         .strip_suffix(" characters omitted]")
         .and_then(|rest| rest.rsplit_once('['));
-    start.is_some_and(|(name, _)| !name.trim_end().contains(char::is_whitespace))
+    let is_piece = is_json
+        && passage.len() >= PIECE_CHARS
+        && passage
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte));
+    is_piece || start.is_some_and(|(name, _)| !name.trim_end().contains(char::is_whitespace))
 }
 
 /// The character that an escape stands for, as JSON, YAML and TOML write it, and how many bytes the escape has.
