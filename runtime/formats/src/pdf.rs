@@ -29,6 +29,9 @@ const SCAN_AREA_MIN: f64 = 165_000.0;
 
 /// Letters and digits that a scanner may stamp on a page, such as its number.
 const STAMP_LETTERS_MAX: usize = 20;
+/// A longer stamp on a page that is all image, such as a court's filing line, has this many pieces of text of this size.
+const STAMP_FRAGMENTS_MAX: usize = 5;
+const STAMP_SIZE_MAX: f64 = 12.5;
 
 pub(crate) fn read(bytes: &[u8], budget: &mut Budget) -> Result<Extracted> {
     let document = file::load(bytes)?;
@@ -53,9 +56,16 @@ pub(crate) fn read(bytes: &[u8], budget: &mut Budget) -> Result<Extracted> {
                 if !is_scanned && !page.fragments.is_empty() {
                     failure = None;
                 }
+                let is_stamped = !page.has_text_layer
+                    && page.image_area > 2.5 * SCAN_AREA_MIN
+                    && page.fragments.len() <= STAMP_FRAGMENTS_MAX
+                    && page
+                        .fragments
+                        .iter()
+                        .all(|fragment| fragment.size <= STAMP_SIZE_MAX);
                 layout.write(page.fragments, number, &mut text)?;
                 (page.is_incomplete.then_some(SkipReason::Damaged))
-                    .or(is_scanned.then_some(SkipReason::Scanned))
+                    .or((is_scanned || is_stamped).then_some(SkipReason::Scanned))
             }
         };
         if let Some(reason) = problem {

@@ -18,7 +18,8 @@ pub(crate) enum Cell {
 pub(crate) type Row = Vec<Option<String>>;
 
 /// Returns a table's titles, the table, and the tables nested in it. A single row or column only arranges its content.
-pub(crate) fn blocks(cells: Vec<Vec<Cell>>, budget: &mut Budget) -> Result<Vec<Block>> {
+/// `marks_header` says whether the file marks its first row as a header.
+pub(crate) fn blocks(cells: Vec<Vec<Cell>>, marks_header: bool, budget: &mut Budget) -> Result<Vec<Block>> {
     if cells.len() < 2 || cells.iter().all(|row| row.len() < 2) {
         return Ok(flatten(cells));
     }
@@ -55,9 +56,39 @@ pub(crate) fn blocks(cells: Vec<Vec<Cell>>, budget: &mut Budget) -> Result<Vec<B
     {
         rows.splice(..2, [header]);
     }
-    blocks.push(Block::Table(rows.into_iter().map(texts).collect()));
+    let rows: Vec<Vec<String>> = rows.into_iter().map(texts).collect();
+    if !marks_header && starts_with_data(&rows) {
+        blocks.extend(rows.iter().map(|row| Block::Paragraph(row.join(" | "))));
+    } else {
+        blocks.push(Block::Table(rows));
+    }
     blocks.append(&mut nested);
     Ok(blocks)
+}
+
+/// Whether a table has no header: its rows are labels with their values, or every column of numbers starts with one too. Years,
+/// dates and steps such as 1, 2, 3 name columns.
+pub(crate) fn starts_with_data(rows: &[Vec<String>]) -> bool {
+    let [first, second, ..] = rows else { return false };
+    let is_number = |cell: &str| cell.contains(char::is_numeric) && !cell.contains(char::is_alphabetic);
+    let is_date = |cell: &str| {
+        cell.split(|letter: char| !letter.is_ascii_digit())
+            .any(|part| matches!(part.parse(), Ok(1900..=2100)))
+    };
+    let above_numbers: Vec<_> = first
+        .iter()
+        .zip(second)
+        .filter(|(_, lower)| is_number(lower))
+        .collect();
+    let steps: Vec<u32> = first.iter().flat_map(|cell| cell.trim().parse()).collect();
+    rows.iter()
+        .all(|row| row.first().is_some_and(|label| label.trim_end().ends_with(':')))
+        || !above_numbers.is_empty()
+            && !first[0].trim().is_empty()
+            && (steps.len() < 3 || !steps.is_sorted())
+            && above_numbers
+                .iter()
+                .all(|(upper, lower)| is_number(upper) && (!is_date(upper) || is_date(lower)))
 }
 
 /// Returns the content of a table that is used for layout. A row of short texts stays together.

@@ -154,7 +154,7 @@ impl Reader {
                 self.blocks.extend(if table.is_layout {
                     table::flatten(table.rows)
                 } else {
-                    table::blocks(table.rows, &mut self.budget)?
+                    table::blocks(table.rows, false, &mut self.budget)?
                 });
             }
         } else if heading_level(name).is_some() || BLOCK_ELEMENTS.contains(&name) {

@@ -9,7 +9,7 @@ use self::pages::{EXPLICIT_BREAK, RENDERED_BREAK};
 use super::equation;
 use super::numbering::Numbering;
 use super::package::Package;
-use super::run::{self, is_on, push_run};
+use super::run::{self, is_on};
 use super::styles::Styles;
 use super::xml::{self, Element};
 use crate::limits::{Budget, Result};
@@ -18,13 +18,16 @@ use crate::text::{Block, Text, unread_note};
 
 mod pages;
 
+/// Precedes the placeholder of an empty form control, which may look like a value.
+const UNFILLED: &str = "[not filled in] ";
+
 struct Reader<'a> {
     styles: Styles,
     numbering: Numbering,
     /// Footnotes and endnotes that were not referenced yet, by element name and id.
     notes: HashMap<(String, String), Element<'a>>,
-    /// For each open field, whether its code is still being read.
-    fields: Vec<bool>,
+    /// For each open field, its code while that is being read.
+    fields: Vec<Option<String>>,
     budget: &'a mut Budget,
 }
 
@@ -33,6 +36,26 @@ struct Reader<'a> {
 struct Paragraph {
     text: String,
     after: Vec<Block>,
+    style: Option<String>,
+}
+
+impl Paragraph {
+    /// Adds a field that has no stored result.
+    fn push_field(&mut self, code: &str) {
+        let code = code.trim();
+        let (name, rest) = code.split_at(code.find([' ', '\\']).unwrap_or(0));
+        match &*name.to_uppercase() {
+            "SYMBOL" => self.text += &run::symbol_field(rest),
+            "EQ" => self.push_unread(&format!(" [{code}] "), "An equation field"),
+            _ => {}
+        }
+    }
+
+    fn push_unread(&mut self, mark: &str, what: &str) {
+        self.text += mark;
+        self.after
+            .push(Block::Paragraph(unread_note(what, SkipReason::Binary)));
+    }
 }
 
 pub(super) fn read(
@@ -109,12 +132,27 @@ impl Reader<'_> {
                 let rows = element.descendants("tr").into_iter();
                 let rows = rows.filter(|row| row.at(&["trPr", "del"]).is_none());
                 let cells = rows.map(|row| self.row(row)).collect::<Result<_>>()?;
-                blocks.extend(table::blocks(cells, self.budget)?);
+                blocks.extend(table::blocks(
+                    cells,
+                    element.at(&["tr"]).is_some_and(is_marked_header),
+                    self.budget,
+                )?);
                 Ok(())
             }
             "del" | "moveFrom" => Ok(()),
             "oMath" | "oMathPara" => {
                 blocks.push(Block::Paragraph(equation::linear(element)));
+                Ok(())
+            }
+            "sdt" if is_unfilled(element) => {
+                let first = blocks.len();
+                element
+                    .children
+                    .iter()
+                    .try_for_each(|child| self.block(child, blocks))?;
+                if let Some(Block::Paragraph(text) | Block::Heading(_, text)) = blocks.get_mut(first) {
+                    text.insert_str(0, UNFILLED);
+                }
                 Ok(())
             }
             "altChunk" => {
@@ -142,7 +180,13 @@ impl Reader<'_> {
                 merge.is_some_and(|merge| merge.attribute("val").as_deref() != Some("restart"))
             };
             let mut blocks = Vec::new();
-            self.block(cell, &mut blocks)?;
+            // A control may enclose the whole cell.
+            let control = row.all("sdt").find(|control| {
+                control
+                    .at(&["sdtContent", "tc"])
+                    .is_some_and(|own| std::ptr::eq(own, cell))
+            });
+            self.block(control.unwrap_or(cell), &mut blocks)?;
             cells.push(match (continues("vMerge"), continues("hMerge")) {
                 (true, _) if blocks.is_empty() => Cell::Above,
                 (_, true) if blocks.is_empty() => Cell::Left,
@@ -154,12 +198,15 @@ impl Reader<'_> {
     }
 
     fn paragraph(&mut self, element: &Element, blocks: &mut Vec<Block>) -> Result<()> {
-        let mut paragraph = Paragraph::default();
+        let mut paragraph = Paragraph {
+            style: element.value(&["pPr", "pStyle"]),
+            ..Paragraph::default()
+        };
         if is_on(element.at(&["pPr", "pageBreakBefore"])) && !blocks.is_empty() {
             paragraph.text.push(EXPLICIT_BREAK);
         }
         self.inline(element, &mut paragraph)?;
-        let Paragraph { mut text, after } = paragraph;
+        let Paragraph { mut text, after, .. } = paragraph;
         let properties = self.styles.resolve(element);
         if let Some(list) = properties.list
             && let Some(start) = text.find(|letter: char| !letter.is_whitespace())
@@ -184,24 +231,31 @@ impl Reader<'_> {
 
     fn inline(&mut self, parent: &Element, paragraph: &mut Paragraph) -> Result<()> {
         for element in &parent.children {
-            let is_code = self.fields.contains(&true);
+            let is_code = self.fields.iter().any(Option::is_some);
             match element.name.as_str() {
                 "pPr" | "rPr" | "del" | "moveFrom" | "rt" => {}
                 "r" if is_on(element.at(&["rPr", "vanish"])) && element.at(&["fldChar"]).is_none() => {}
-                "t" if !is_code => push_run(
-                    parent,
-                    &element.text.replace(['\n', '\r'], " "),
-                    &mut paragraph.text,
-                ),
+                "t" if !is_code => self
+                    .styles
+                    .format(parent, paragraph.style.as_ref())
+                    .push(&element.text.replace(['\n', '\r'], " "), &mut paragraph.text),
                 "oMath" | "oMathPara" => paragraph.text += &equation::spaced(element),
                 "sym" => paragraph.text.push(run::symbol(element)),
                 // Old equations are such objects.
-                "OLEObject" => {
-                    paragraph.text += " [object] ";
-                    paragraph.after.push(Block::Paragraph(unread_note(
-                        "An embedded object",
-                        SkipReason::Binary,
-                    )));
+                "OLEObject" => paragraph.push_unread(" [object] ", "An embedded object"),
+                "instrText" => {
+                    if let Some(Some(code)) = self.fields.last_mut() {
+                        code.push_str(&element.text);
+                    }
+                }
+                "fldSimple"
+                    if element.descendants("t").is_empty() && element.descendants("sym").is_empty() =>
+                {
+                    paragraph.push_field(&element.attribute("instr").unwrap_or_default());
+                }
+                "sdt" if is_unfilled(element) => {
+                    paragraph.text += UNFILLED;
+                    self.inline(element, paragraph)?;
                 }
                 "tab" | "ptab" => paragraph.text.push(' '),
                 "noBreakHyphen" => paragraph.text.push('-'),
@@ -215,11 +269,14 @@ impl Reader<'_> {
                         .text
                         .extend(element.at(&["ffData"]).and_then(form_value));
                     let kind = element.attribute("fldCharType").unwrap_or_default();
-                    if kind != "begin" {
-                        self.fields.pop();
+                    if kind != "begin"
+                        && let Some(Some(code)) = self.fields.pop()
+                        && (kind == "end" || !code.to_uppercase().contains("SYMBOL"))
+                    {
+                        paragraph.push_field(&code);
                     }
                     if kind != "end" {
-                        self.fields.push(kind == "begin");
+                        self.fields.push((kind == "begin").then(String::new));
                     }
                 }
                 "footnoteReference" | "endnoteReference" => {
@@ -240,6 +297,18 @@ impl Reader<'_> {
         }
         Ok(())
     }
+}
+
+fn is_unfilled(control: &Element) -> bool {
+    is_on(control.at(&["sdtPr", "showingPlcHdr"]))
+}
+
+fn is_marked_header(row: &Element) -> bool {
+    is_on(row.at(&["trPr", "tblHeader"]))
+        || row
+            .descendants("r")
+            .iter()
+            .all(|run| is_on(run.at(&["rPr", "b"])))
 }
 
 /// Returns the state of a check box or a drop-down list, which is not among the runs.

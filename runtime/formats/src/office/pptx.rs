@@ -87,8 +87,15 @@ fn shapes(element: &Element, blocks: &mut Vec<Block>, budget: &mut Budget) -> Re
         }
         ("txBody" | "t", _) => blocks.extend(paragraphs(element).map(Block::Paragraph)),
         ("tbl", _) => {
+            let marks_header = matches!(
+                element
+                    .at(&["tblPr"])
+                    .and_then(|it| it.attribute("firstRow"))
+                    .as_deref(),
+                Some("1" | "true")
+            );
             let cells = element.all("tr").map(|row| row.all("tc").map(cell).collect());
-            blocks.extend(table::blocks(cells.collect(), budget)?);
+            blocks.extend(table::blocks(cells.collect(), marks_header, budget)?);
         }
         _ => {
             for child in &element.children {
@@ -120,10 +127,18 @@ fn paragraph(element: &Element) -> String {
     for run in &element.children {
         let text: String = run.descendants("t").iter().map(|it| it.text.as_str()).collect();
         let properties = run.at(&["rPr"]);
-        let font = run
-            .at(&["rPr", "latin"])
-            .and_then(|font| font.attribute("typeface"));
-        let text = super::run::decoded(font.as_deref(), &text);
+        let [font, symbols] = ["latin", "sym"].map(|kind| run.at(&["rPr", kind])?.attribute("typeface"));
+        // The font for symbols applies only to the range for private use.
+        let font_of = |letter| {
+            symbols
+                .as_deref()
+                .filter(|_| ('\u{f000}'..='\u{f0ff}').contains(&letter))
+                .or(font.as_deref())
+        };
+        let text: String = text
+            .chars()
+            .map(|letter| super::run::decoded(font_of(letter), letter.encode_utf8(&mut [0; 4])))
+            .collect();
         if run.name == "m" {
             line += &super::equation::spaced(run);
         } else if run.name == "br" {

@@ -3,21 +3,47 @@
 use super::xml::Element;
 use crate::text::{push_struck, raised};
 
-pub(super) fn push_run(run: &Element, text: &str, line: &mut String) {
-    // A run of an equation has two lists of properties.
-    let property = |name| run.all("rPr").find_map(|list| list.at(&[name]));
-    let font = property("rFonts").and_then(|fonts| fonts.attribute("ascii"));
-    let text = &decoded(font.as_deref(), text);
-    if is_on(property("strike")) || is_on(property("dstrike")) {
-        push_struck(line, text);
-    } else if property("vertAlign")
-        .and_then(|align| align.attribute("val"))
-        .as_deref()
-        == Some("superscript")
-    {
-        line.push_str(&raised(text));
-    } else {
-        line.push_str(text);
+/// The properties of a run or of a style that change what a text means; `None` where it does not set one.
+#[derive(Default)]
+pub(super) struct Format {
+    font: Option<String>,
+    is_struck: Option<bool>,
+    is_raised: Option<bool>,
+}
+
+impl Format {
+    pub(super) fn of(element: &Element) -> Self {
+        // A run of an equation has two lists of properties.
+        let property = |name| element.all("rPr").find_map(|list| list.at(&[name]));
+        Self {
+            font: property("rFonts")
+                .and_then(|fonts| fonts.attribute("asciiTheme").or_else(|| fonts.attribute("ascii"))),
+            is_struck: ["strike", "dstrike"]
+                .into_iter()
+                .filter_map(property)
+                .map(|toggle| is_on(Some(toggle)))
+                .max(),
+            is_raised: property("vertAlign")
+                .map(|align| align.attribute("val").as_deref() == Some("superscript")),
+        }
+    }
+
+    /// Takes what it does not set from a style.
+    pub(super) fn or(self, style: &Self) -> Self {
+        Self {
+            font: self.font.or_else(|| style.font.clone()),
+            is_struck: self.is_struck.or(style.is_struck),
+            is_raised: self.is_raised.or(style.is_raised),
+        }
+    }
+
+    pub(super) fn push(&self, text: &str, line: &mut String) {
+        let text = &decoded(self.font.as_deref(), text);
+        match (self.is_struck, self.is_raised) {
+            (Some(true), _) => push_struck(line, text),
+            (_, Some(true)) => line.push_str(&raised(text)),
+            _ => line.push_str(text),
+        }
     }
 }
 
@@ -45,6 +71,31 @@ pub(super) fn decoded(font: Option<&str>, text: &str) -> String {
 pub(super) fn symbol(element: &Element) -> char {
     let [font, code] = ["font", "char"].map(|name| element.attribute(name).unwrap_or_default());
     glyph(&font, usize::from_str_radix(&code, 16).unwrap_or(0))
+}
+
+/// Returns the character of a `SYMBOL` field, given the rest of its code, such as `109 \f "Symbol"`.
+pub(super) fn symbol_field(code: &str) -> String {
+    let number = code.split_whitespace().next().unwrap_or_default();
+    let number = number
+        .strip_prefix("0x")
+        .map_or_else(|| number.parse(), |digits| u32::from_str_radix(digits, 16));
+    let letter = number
+        .ok()
+        .and_then(char::from_u32)
+        .unwrap_or(char::REPLACEMENT_CHARACTER);
+    let font = code
+        .split('\\')
+        .find_map(|switch| switch.strip_prefix(['f', 'F']));
+    let text = decoded(
+        font.map(|font| font.trim_matches([' ', '"'])),
+        &letter.to_string(),
+    );
+    match u8::try_from(letter) {
+        Ok(byte) if text.starts_with(char::is_control) => {
+            encoding_rs::WINDOWS_1252.decode(&[byte]).0.into_owned()
+        }
+        _ => text,
+    }
 }
 
 fn glyph(font: &str, code: usize) -> char {

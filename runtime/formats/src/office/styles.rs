@@ -1,7 +1,8 @@
-//! The paragraph styles of a Word document: which are headings, and which are numbered.
+//! The styles of a Word document: which are headings, which are numbered, and how they format text.
 
 use std::collections::HashMap;
 
+use super::run::Format;
 use super::xml::{self, Element};
 use crate::limits::Result;
 
@@ -16,12 +17,14 @@ pub(super) struct Properties {
     pub(super) list: Option<usize>,
     pub(super) list_level: Option<usize>,
     base: Option<String>,
+    format: Format,
 }
 
 impl Properties {
     fn of(element: &Element) -> Self {
         let number = |path: &[&str]| element.at(path)?.number("val");
         Self {
+            format: Format::of(element),
             outline: number(&["pPr", "outlineLvl"]),
             list: number(&["pPr", "numPr", "numId"]),
             list_level: number(&["pPr", "numPr", "ilvl"]),
@@ -53,12 +56,27 @@ impl Styles {
         Ok(Self(styles))
     }
 
+    /// Returns the format of a run in a paragraph of this style.
+    pub(super) fn format(&self, run: &Element, paragraph: Option<&String>) -> Format {
+        let own = run.value(&["rPr", "rStyle"]);
+        self.chain(own.as_ref())
+            .chain(self.chain(paragraph))
+            .fold(Format::of(run), |format, style| format.or(&style.format))
+    }
+
+    /// Returns a style and those that it is based on.
+    fn chain(&self, id: Option<&String>) -> impl Iterator<Item = &Properties> {
+        std::iter::successors(id.and_then(|id| self.0.get(id)), |style| {
+            self.0.get(style.base.as_ref()?)
+        })
+        .take(INHERITANCE_MAX)
+    }
+
     /// Returns a paragraph's own properties, completed by those of its style.
     pub(super) fn resolve(&self, paragraph: &Element) -> Properties {
         let mut resolved = Properties::of(paragraph);
         let own_style = resolved.base.take();
-        let style = |id: &Option<String>| self.0.get(id.as_ref()?);
-        for base in std::iter::successors(style(&own_style), |it| style(&it.base)).take(INHERITANCE_MAX) {
+        for base in self.chain(own_style.as_ref()) {
             resolved.outline = resolved.outline.or(base.outline);
             resolved.list = resolved.list.or(base.list);
             resolved.list_level = resolved.list_level.or(base.list_level);

@@ -33,6 +33,8 @@ pub(super) struct Content {
     pub(super) unmapped: usize,
     /// In square points.
     pub(super) image_area: f64,
+    /// Whether it has invisible text, as OCR adds it.
+    pub(super) has_text_layer: bool,
     pub(super) is_incomplete: bool,
 }
 
@@ -75,6 +77,7 @@ pub(super) struct Interpreter<'a> {
     fragments: Fragments,
     unmapped: usize,
     image_area: f64,
+    has_text_layer: bool,
     is_incomplete: bool,
 }
 
@@ -90,6 +93,7 @@ impl<'a> Interpreter<'a> {
             fragments: Fragments::default(),
             unmapped: 0,
             image_area: 0.0,
+            has_text_layer: false,
             is_incomplete: false,
         }
     }
@@ -113,6 +117,7 @@ impl<'a> Interpreter<'a> {
             fragments: std::mem::take(&mut self.fragments).finish(),
             unmapped: self.unmapped,
             image_area: self.image_area,
+            has_text_layer: std::mem::take(&mut self.has_text_layer),
             is_incomplete: self.is_incomplete,
         })
     }
@@ -275,6 +280,7 @@ impl<'a> Interpreter<'a> {
             tracking: state.letter_spacing * unit,
             is_rough: state.is_invisible || !font.has_widths,
         };
+        self.has_text_layer |= state.is_invisible;
         self.fragments.start_string();
         let mut offset = 0.0;
         for operand in operands {

@@ -51,7 +51,7 @@ impl Layout {
 
     fn write_table(&mut self, mut table: Table, fragments: &[Fragment], text: &mut Text) -> Result<()> {
         text.start_table();
-        let has_header = !is_data(&table.rows[0]);
+        let has_header = !is_data(&table.rows[0]) && !crate::table::starts_with_data(&table.rows);
         for row in &table.rows {
             if has_header {
                 text.row(row)?;

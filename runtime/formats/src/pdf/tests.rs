@@ -249,6 +249,8 @@ fn pages_that_cannot_be_read_are_named() {
     let expected = "<page 1>[Content of page 1 was not read: scanned, without text; run OCR on it.]\n\n\
         <page 2>[Content of page 2 was not read: damaged or unsupported; export it again.]\n\n<page 4>Kept.";
     assert_eq!(read("a.pdf", &mixed).as_deref(), Ok(expected));
+    let stamped = pdf(&[&(placed(&[(9, 9, "Case 1:24-cv-00123 Document 4 Filed 03/01/24")]) + SCAN)]);
+    assert!(read("a.pdf", &stamped).is_ok_and(|text| text.contains("was not read")));
     let cases = [
         (
             pdf(&[SCAN, &(placed(&[(9, 9, "Scan 2")]) + SCAN)]),

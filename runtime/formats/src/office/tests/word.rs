@@ -5,6 +5,7 @@ use super::{package, read, relationships};
 const STYLES: &str = r#"<w:styles>
     <w:style w:styleId="berschrift2"><w:name w:val="heading 2"/></w:style>
     <w:style w:styleId="Clause"><w:basedOn w:val="berschrift2"/><w:pPr><w:numPr><w:numId w:val="1"/></w:numPr></w:pPr></w:style>
+    <w:style w:styleId="Greek"><w:rPr><w:rFonts w:ascii="Symbol"/></w:rPr></w:style>
     <w:style w:styleId="Loop"><w:basedOn w:val="Loop"/></w:style></w:styles>"#;
 const NUMBERING: &str = r#"<w:numbering><w:abstractNum w:abstractNumId="5">
     <w:lvl w:ilvl="0"><w:start w:val="4"/><w:numFmt w:val="upperRoman"/><w:lvlText w:val="%1."/></w:lvl>
@@ -173,9 +174,32 @@ fn equations_symbols_and_form_fields_keep_their_meaning() {
         (format!("<m:oMath><m:sSup>{}{}</m:sSup><m:rad>{}</m:rad></m:oMath>", part("e", "10"), part("sup", "3"), part("e", "x")), "10^3 √(x)"),
         (r#"<w:r><w:sym w:font="Symbol" w:char="F0A3"/><w:t>5</w:t><w:sym w:font="Symbol" w:char="F06D"/><w:t>g</w:t></w:r>"#.to_owned(), "≤5μg"),
         (r#"<w:r><w:fldChar w:fldCharType="begin"><w:ffData><w:checkBox><w:checked/></w:checkBox></w:ffData></w:fldChar></w:r>"#.to_owned(), "☒"),
+        (r#"<w:fldSimple w:instr='SYMBOL 109 \f "Symbol"'/>"#.to_owned(), "μ"),
+        (r#"<w:r><w:fldChar w:fldCharType="begin"/><w:instrText>EQ \f(1,2)</w:instrText><w:fldChar w:fldCharType="end"/></w:r>"#.to_owned(), "[An equation field was not read: not text.]"),
+        ("<w:sdt><w:sdtPr><w:showingPlcHdr/></w:sdtPr><w:sdtContent><w:r><w:t>0.00</w:t></w:r></w:sdtContent></w:sdt>".to_owned(), "[not filled in] 0.00"),
+        (r#"<w:r><w:rPr><w:rStyle w:val="Greek"/></w:rPr><w:t>m</w:t></w:r>"#.to_owned(), "μ"),
         ("<w:r><w:object><o:OLEObject/></w:object></w:r>".to_owned(), "[An embedded object was not read: not text.]"),
     ] {
         let text = docx(&format!("<w:p>{content}</w:p>"), 1);
         assert!(text.ends_with(expected), "{text}");
+    }
+}
+
+#[test]
+fn a_first_row_of_data_is_no_header() {
+    for (rows, has_header) in [
+        ([["Rent", "950"], ["Deposit", "2,850"]], false),
+        ([["Name:", "Ada"], ["Town:", "Delft"]], false),
+        ([["Item", "2024"], ["Rent", "950"]], true),
+    ] {
+        let rows = rows.map(|row| {
+            format!(
+                "<w:tr>{}</w:tr>",
+                row.map(|cell| format!("<w:tc>{}</w:tc>", paragraph("", cell)))
+                    .concat()
+            )
+        });
+        let text = docx(&format!("<w:tbl>{}</w:tbl>", rows.concat()), 1);
+        assert_eq!(text.ends_with(" |"), has_header, "{text}");
     }
 }

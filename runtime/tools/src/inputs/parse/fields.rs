@@ -14,7 +14,7 @@ use crate::inputs::render::Range;
 /// A value with this many words is read by itself.
 const PROSE_WORDS: usize = 4;
 
-/// Data without white space from this length on is no text: pictures and files in letters. Signed links and tokens are shorter.
+/// Base64 from this length on is no text: pictures and files in letters. Signed links and tokens are shorter.
 const BLOB_CHARS: usize = 4000;
 
 /// The same for a piece of Base64 that is alone in its chunk.
@@ -141,7 +141,14 @@ pub(super) fn is_prose(text: &str) -> bool {
 
 /// Whether a text is a long run of encoded data.
 pub(super) fn is_blob(text: &str) -> bool {
-    text.len() >= BLOB_CHARS && text.is_ascii() && !text.contains(char::is_whitespace)
+    let data = text
+        .split_once(";base64,")
+        .filter(|(kind, _)| kind.starts_with("data:"))
+        .map_or(text, |(_, data)| data);
+    data.len() >= BLOB_CHARS
+        && data
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"+/=-_\\".contains(&byte))
 }
 
 /// Returns the note that stands for encoded data at `start`.
