@@ -88,10 +88,21 @@ impl JobWorkspace {
         blocking(move || base.branch(&changes)).await
     }
 
-    /// Returns the patch of the merged changes, and of those of an unfinished copy that do not conflict with them.
-    pub async fn patch(&self, unfinished: &TaskCopy) -> Result<Blob, AgentFailure> {
-        let files = self.merge(unfinished).await?.files;
-        blocking(move || Ok(files.patch())).await
+    /// Returns the patch of the merged changes, and of those of unfinished copies that do not conflict with them.
+    pub async fn patch(&self, unfinished: &[TaskCopy]) -> Result<Blob, AgentFailure> {
+        let files = self.merge(&TaskCopy::default()).await?.files;
+        let mut changes = Vec::new();
+        for copy in unfinished {
+            changes.extend(self.merge(copy).await?.copy.changes);
+        }
+        blocking(move || {
+            let mut taken = Vec::new();
+            for own in changes {
+                taken.extend(files.rebase(&[own], &taken)?.changes);
+            }
+            Ok(files.branch(&taken)?.patch())
+        })
+        .await
     }
 
     /// Merges a task's copy with all that others have merged since it was made.

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use crate::cli::workplace;
 
 mod faults;
+mod oauth;
 mod reference;
 mod sessions;
 mod setup;

@@ -204,3 +204,24 @@ fn the_nearest_skill_of_a_name_is_used_and_a_project_is_pushed_despite_its_scrip
     pushed.ok();
     assert_has(&pushed.stderr(), &["skills are left out"]);
 }
+
+#[test]
+fn a_skill_in_a_hidden_directory_or_with_a_lower_case_name_is_found_or_named() {
+    let place = workplace();
+    place.write("p/.claude/agents/a.md", "---\ndescription: Works.\n---\nWork.\n");
+    for path in [
+        ".curated/grouped/SKILL.md",
+        "lower/skill.md",
+        ".old/dates/SKILL.md",
+    ] {
+        place.write(format!("p/.claude/skills/{path}"), SKILL);
+    }
+    assert_has(
+        &place.run(["bundle", "show", "p", "--json"]).ok(),
+        &["- grouped: ", "- lower: "],
+    );
+    assert_has(
+        &place.run(["bundle", "check", "p"]).ok(),
+        &["skills/.old", "is hidden"],
+    );
+}

@@ -14,6 +14,7 @@ use crate::servers::{approval, assert_has, call, with_caller};
 
 mod daemon;
 mod plans;
+mod view;
 
 const AGENT: &str = "---\ndescription: Edits.\ntools: Read, Edit, Bash\n---\nEdit.\n";
 
@@ -137,21 +138,23 @@ fn a_command_reaches_nothing_outside_its_copy() {
     std::os::unix::fs::symlink(&private, place.path("project/link")).expect("a link");
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = listener.local_addr().expect("its address").port();
-    let real = place.path("project/a.txt").display().to_string();
+
     let refused = [
         bash("cat link"),
         bash("echo changed > link"),
         bash(&format!("ln {private} hard")),
-        bash(&format!("echo changed > {real}")),
-        bash("echo changed > ../beside"),
-        bash(&format!("chmod +x {real}")),
-        bash("ls .."),
+        bash(&format!("chmod +x {private}")),
+        bash("ls ../job.toml"),
         bash("mv -T \"$PWD\" ../moved"),
         bash(&format!("echo hello > /dev/tcp/127.0.0.1/{port}")),
         json!(["read_file", { "path": "link" }]),
         json!(["edit_file", { "path": "link", "old_string": "secret", "new_string": "changed" }]),
     ];
-    for (result, made) in call(&place, &json!(refused)).iter().zip(&refused) {
+    let mut calls = refused.to_vec();
+    calls.push(bash("echo changed > ../beside"));
+    let results = call(&place, &json!(calls));
+    assert!(!place.path("beside").exists());
+    for (result, made) in results.iter().zip(&refused) {
         assert!(
             result.starts_with("failed: ") && !result.contains("the secret"),
             "{made}: {result}"
@@ -217,7 +220,8 @@ fn a_project_builds_and_finds_its_dependencies() {
         ]),
     );
     assert_has(&results[0], &["built\nplain\n[exit code 0]"]);
-    assert_has(&results[1], &["installed\n", "Permission denied"]);
+    assert_has(&results[1], &["installed\n[exit code 0]"]);
+    assert_eq!(place.read("project/node_modules/left/index.js"), "installed\n");
     assert_has(&results[2], &["one\ntwo\n"]);
     assert_has(
         &results[3],
@@ -232,12 +236,14 @@ fn a_project_builds_and_finds_its_dependencies() {
 fn an_agent_file_pauses_at_its_steps_and_a_failed_job_keeps_its_work() {
     let place = with_agent();
     assert_eq!(run_agent(&place, "--workspace --budget steps=2").exit(), Some(3));
+    assert_has(&place.read("anthill-out/coder/coder.patch"), &["-one\n+1\n"]);
     place.run(["job", "resume", "coder", "--budget", "steps=9"]).ok();
     assert_has(&place.read("anthill-out/coder/coder.patch"), &["-one\n+1\n"]);
 
     let job = "name = \"a\"\ngoal = \"Edit.\"\nbundle = \"coder.md\"\nmodel = \"scripted/script.json\"\ninputs = [{ path = \"project\" }]\n";
     place.write("job.toml", format!("{job}[work]\nsteps_per_task_max = 2\n"));
     assert_eq!(place.run(["run", "job.toml", "--apply"]).exit(), Some(1));
+    assert_has(&place.read("anthill-out/a/a.patch"), &["-one\n+1\n"]);
     assert_has(
         &place.run(["artifact", "show", "a", "workspace.patch"]).ok(),
         &["-one\n+1\n"],

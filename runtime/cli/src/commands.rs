@@ -21,6 +21,7 @@ mod job;
 mod key;
 mod knowledge;
 mod mcp;
+mod mcp_login;
 mod migrate;
 mod node;
 mod plan;
@@ -231,11 +232,14 @@ pub enum Command {
     /// Recall lessons, report outcomes, and inspect and curate learned signals
     #[command(subcommand)]
     Knowledge(KnowledgeCommand),
-    /// Run an MCP server on standard input and output
+    /// Run an MCP server on standard input and output, or log in to a remote one
     ///
     /// Its tools recall lessons, report outcomes, propose lessons, and submit and read jobs. It uses the daemon of the
     /// data directory or of `--server`, and otherwise runs one in its own process.
     Mcp {
+        /// Manages a login instead.
+        #[command(subcommand)]
+        command: Option<mcp_login::LoginCommand>,
         /// Tenant to act as [default: your API key's tenant, otherwise `default`]
         #[arg(long, value_name = "NAME")]
         tenant: Option<TenantId>,
@@ -809,6 +813,9 @@ pub enum BundleCommand {
     },
     /// Record the tools of the MCP servers in `mcp.lock.json`, with their descriptions, schemas and effect classes
     Lock {
+        /// Tenant whose logins to use
+        #[arg(long, value_name = "NAME", default_value = "default")]
+        tenant: TenantId,
         /// Directory with the `.mcp.json`
         #[arg(value_name = "DIR", default_value = ".")]
         dir: PathBuf,
@@ -1142,7 +1149,11 @@ pub fn perform(arguments: Arguments, console: &mut Console) -> Result<u8, Failur
         Command::Hold(command) => hold::perform(&common, command, console),
         Command::Artifact(command) => artifact::perform(&common, command, console),
         Command::Knowledge(command) => knowledge::perform(&common, command, console),
-        Command::Mcp { tenant } => mcp::serve(&common, tenant.as_ref()),
+        Command::Mcp {
+            command: Some(command),
+            tenant,
+        } => mcp_login::perform(&common, &command, &tenant.unwrap_or_default(), console),
+        Command::Mcp { tenant, .. } => mcp::serve(&common, tenant.as_ref()),
         Command::Prices(command) => prices::perform(&common, &command, console),
         Command::Key(command) => key::perform(&common, command, console),
         Command::Console { no_open } => console::open(&common, !no_open, console),

@@ -543,7 +543,13 @@ impl<'a> Session<'a> {
             return table.write(&self.outputs, target, row.status).await.map(Some);
         }
         let Some((body, files)) = self.files(row, target).await? else {
-            return Ok(None);
+            let Some(patch) = patch::file(&*self.place.jobs, row, &spec).await? else {
+                return Ok(None);
+            };
+            let files = [patch];
+            self.outputs.announce(target, &files).await?;
+            let written = export::write(&target.folder, &files).await?;
+            return Ok(Some(ResultSummary::other(written, Vec::new(), row.status)));
         };
         self.outputs.announce(target, &files).await?;
         if files.contains(&(results::patch_name(&row.name), Vec::new())) {

@@ -3,7 +3,7 @@
 use std::fs::{File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use anthill_actors::gate::Gate;
 use anthill_contracts::codes;
@@ -11,6 +11,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::NodeId;
 use anthill_contracts::job::spec::{InputSpec, JobSpec};
 use anthill_contracts::ports::clock::{Clock, SystemClock};
+use anthill_contracts::ports::control::ControlStore;
 use anthill_contracts::ports::extractor::Extractor;
 use anthill_contracts::ports::knowledge::{Embedder, KnowledgeStore};
 use anthill_contracts::ports::policy::Policy;
@@ -20,13 +21,14 @@ use anthill_contracts::ports::store::{Store, StoreError, TrailReport};
 use anthill_contracts::ports::tool::ToolFunctions;
 use anthill_formats::ChildExtractor;
 use anthill_knowledge::{Archive, node_number};
+use anthill_mcp::client::OpenControl;
 use anthill_models::{Embeddings, KeyResolver, Registry};
+use anthill_postgres::control::PgControl;
 use anthill_postgres::{Database, DatabaseUrl, ServerState};
 use anthill_programs::Host;
 use anthill_rules::LivePolicy;
 use anthill_store::{ControlDb, KnowledgeDb, NodeDirectory, SqliteStore, StoreOptions, UploadFolder};
 use anthill_supervisors::node::{BundlePorts, Node, NodeArguments, OpenSources};
-use anthill_text::network::NetworkRules;
 use anthill_tools::inputs::{FolderSources, SourceLimits};
 use anthill_tools::toolbox::{OwnToolPorts, StandardToolbox, http_client, post_artifact_spec};
 
@@ -198,7 +200,7 @@ pub async fn node(
     (policy, node_id): (Arc<dyn Policy>, NodeId),
     open_sources: Option<OpenSources>,
 ) -> Result<Node, UserError> {
-    let arguments = arguments(config, ground, policy, ToolFunctions::new());
+    let arguments = arguments(config, ground, policy, ToolFunctions::new(), lazy_control(config));
     start(NodeArguments {
         node_id,
         open_sources: open_sources.unwrap_or(arguments.open_sources),
@@ -224,7 +226,13 @@ pub async fn check_knowledge(store: &dyn KnowledgeStore) -> Result<(), UserError
 
 /// Returns the arguments of a node under the configured policy.
 pub fn node_arguments(config: &Config, ground: NodeDependencies) -> Result<NodeArguments, UserError> {
-    Ok(arguments(config, ground, policy(config)?, ToolFunctions::new()))
+    Ok(arguments(
+        config,
+        ground,
+        policy(config)?,
+        ToolFunctions::new(),
+        lazy_control(config),
+    ))
 }
 
 pub(crate) fn arguments(
@@ -232,6 +240,7 @@ pub(crate) fn arguments(
     ground: NodeDependencies,
     policy: Arc<dyn Policy>,
     functions: ToolFunctions,
+    control: OpenControl,
 ) -> NodeArguments {
     let NodeDependencies {
         store,
@@ -243,10 +252,8 @@ pub(crate) fn arguments(
         bundles,
         gate,
     } = ground;
-    let mcp = mcp_client(Arc::clone(&bundles.programs), &config.data.dir)
-        .with_network(config.network.rules())
-        .with_store(Arc::clone(&store));
-    let host = Arc::new(crate::bundles::host(&config.data.dir));
+    let mcp = mcp_client(Arc::clone(&bundles.programs), config, control).with_store(Arc::clone(&store));
+    let host = Arc::new(crate::bundles::host(&config.data.dir).with_network(config.network.rules()));
     let own_tools = OwnToolPorts {
         programs: Arc::clone(&bundles.programs),
         vault: Arc::<Host>::clone(&host),
@@ -279,13 +286,44 @@ pub(crate) fn arguments(
     }
 }
 
+/// Returns what opens the control store of a cluster or of the data directory, once it is needed.
+pub fn lazy_control(config: &Config) -> OpenControl {
+    let dir = config.data.dir.clone();
+    let open = move || -> Result<Arc<dyn ControlStore>, UserError> {
+        if let Some(url) = &config::ClusterConfig::store_of(None)? {
+            return Ok(Arc::new(PgControl::new(Database::new(url)?)));
+        }
+        if NodeDirectory::is_marked(&dir) {
+            return Err(UserError::new(
+                &codes::NODE_DIRECTORY,
+                "a cluster keeps tokens in its database: set ANTHILL_STORE",
+            ));
+        }
+        let control = open_control(&dir)?;
+        // The default data directory is in the user's project. A file that is there already is the user's own.
+        let _ = File::create_new(dir.join(".gitignore"))
+            .and_then(|mut file| io::Write::write_all(&mut file, b"/control.db*\n/.gitignore\n"));
+        Ok(Arc::new(control))
+    };
+    let opened = OnceLock::new();
+    Arc::new(move || {
+        let control = opened
+            .get()
+            .cloned()
+            .map_or_else(&open, Ok)
+            .map_err(|problem| problem.message)?;
+        Ok(Arc::clone(opened.get_or_init(|| control)))
+    })
+}
+
 /// Returns the MCP client that starts its servers with these programs.
-pub fn mcp_client(programs: Arc<dyn Programs>, data_dir: &Path) -> mcp::client::Client {
+pub fn mcp_client(programs: Arc<dyn Programs>, config: &Config, control: OpenControl) -> mcp::client::Client {
     mcp::client::Client::new(mcp::client::Ports {
         programs,
-        vault: Arc::new(crate::bundles::host(data_dir)),
+        vault: Arc::new(crate::bundles::host(&config.data.dir)),
         http: http_client,
-        network: NetworkRules::default(),
+        network: config.network.rules(),
+        control,
         packages: crate::bundles::packages(),
     })
 }

@@ -120,11 +120,7 @@ impl<'a> NodeBuilder<'a> {
         let clock = parts.clock;
         // Before any database is migrated.
         boot::check_formats(&config)?;
-        let holds = if is_daemon {
-            Vec::new()
-        } else {
-            stored_holds(real).await?
-        };
+        let holds = stored_holds(real, is_daemon).await?;
         let models = boot::models(real, Arc::clone(&clock))?;
         let embeddings = boot::embeddings(real, Arc::clone(&clock))?;
         let embedder = boot::embedder(real, embeddings.clone()).await?;
@@ -157,7 +153,7 @@ impl<'a> NodeBuilder<'a> {
         let booked = embeddings
             .as_ref()
             .map(|client| BookedEmbedder::start(client, &models, shares.as_ref(), &stores.prompt, &clock));
-        let programs = Arc::new(bundles::host(&config.data.dir));
+        let programs = Arc::new(bundles::host(&config.data.dir).with_network(config.network.rules()));
         let dependencies = NodeDependencies {
             store: Arc::clone(&stores.of_jobs) as _,
             knowledge: Arc::clone(&stores.knowledge) as _,
@@ -173,7 +169,8 @@ impl<'a> NodeBuilder<'a> {
                 .as_ref()
                 .map_or_else(Gate::open, |shares| shares.gate(parts.trust)),
         };
-        let mut arguments = boot::arguments(&config, dependencies, parts.policy, self.functions);
+        let logins = logins(real, of_cluster);
+        let mut arguments = boot::arguments(&config, dependencies, parts.policy, self.functions, logins);
         arguments.node_id = parts.node_id;
         if let Some(cluster) = parts.stores {
             arguments.open_sources = cluster.open_sources;
@@ -201,6 +198,14 @@ async fn load_controls(shares: &Shares, holds: Vec<Hold>, policy: &LivePolicy) -
     }
     shares.switch_drafts_of(policy);
     Ok(shares.accounts.open().await?)
+}
+
+/// Returns where the tokens for MCP servers are. A trial uses those of the real data directory.
+fn logins(config: &Config, cluster: Option<&SharedStores>) -> boot::mcp::client::OpenControl {
+    match cluster.map(|shared| Arc::clone(&shared.control)) {
+        Some(control) => Arc::new(move || Ok(Arc::clone(&control))),
+        None => boot::lazy_control(config),
+    }
 }
 
 fn parts_of_command(config: &Config) -> Result<DaemonParts, UserError> {
@@ -240,7 +245,11 @@ fn open_stores(
 }
 
 /// Returns the holds that a daemon has stored in its data directory.
-async fn stored_holds(config: &Config) -> Result<Vec<Hold>, UserError> {
+async fn stored_holds(config: &Config, is_daemon: bool) -> Result<Vec<Hold>, UserError> {
+    // A daemon loads them itself.
+    if is_daemon {
+        return Ok(Vec::new());
+    }
     match ControlDb::open_read_only(&config.data.dir)? {
         Some(control) => Ok(holds::stored_holds(&control).await?),
         None => Ok(Vec::new()),

@@ -41,6 +41,7 @@ mod fronts;
 mod incarnation;
 mod membership;
 mod recovery;
+mod resource;
 mod sockets;
 
 /// How long requests may go on when the jobs have come to rest.

@@ -26,15 +26,22 @@ use tokio::time::timeout;
 use self::connection::{Connection, fingerprint};
 use self::sessions::{NextCall, Session, unsent};
 
+mod address;
 mod calls;
 mod connection;
 mod http;
 mod launch;
+mod login;
+mod oauth;
 mod packages;
 mod pipes;
+mod responses;
 mod results;
+mod revision;
 mod sessions;
 
+pub use login::PendingLogin;
+pub use oauth::OpenControl;
 pub use packages::Package;
 
 /// How long an unused connection stays open.
@@ -59,6 +66,8 @@ pub struct Ports {
     pub network: NetworkRules,
     /// The directory of installed packages.
     pub packages: PathBuf,
+    /// Opens the store of OAuth tokens.
+    pub control: OpenControl,
 }
 
 /// The connection to one server.
@@ -113,20 +122,19 @@ impl Client {
         }
     }
 
-    /// Lets it reach the private hosts and the proxy of these rules.
-    #[must_use]
-    pub fn with_network(mut self, network: NetworkRules) -> Self {
-        self.ports.network = network;
-        self
-    }
-
     /// Starts a server, and returns its tools or why it cannot.
     pub async fn list(
         &self,
         server: &McpServer,
         files: &Arc<ProgramFiles>,
+        tenant: &TenantId,
     ) -> Result<BTreeMap<String, ListedTool>, String> {
-        let listing = async { Connection::open(&self.ports, server, files).await?.list().await };
+        let listing = async {
+            Connection::open(&self.ports, server, files, tenant)
+                .await?
+                .list()
+                .await
+        };
         listing.await.map_err(calls::describe)
     }
 
@@ -217,7 +225,15 @@ impl Client {
             found
         } else {
             slot.connection = None;
-            let opened = Arc::new(Connection::open(&self.ports, &call.server, &context.own.files).await?);
+            let opened = Arc::new(
+                Connection::open(
+                    &self.ports,
+                    &call.server,
+                    &context.own.files,
+                    &context.setting.tenant,
+                )
+                .await?,
+            );
             let tools = opened.tools(true).await?;
             slot.session = match self
                 .store

@@ -36,6 +36,8 @@ const DENIED: &[&str] = &[
 
 const NOT_PERMITTED: &[&str] = &["Operation not permitted", "operation not permitted", "EPERM"];
 
+const ATTRIBUTES: &[&str] = &["chmod", "chown", "utime", "setting times"];
+
 const OWN_PROCESS: &[&str] = &["/proc/", "uv_resident_set_memory"];
 
 /// Shared semaphores of Python and the network interfaces of Node, which no setting allows.
@@ -162,8 +164,7 @@ impl Advisor {
         match exit.code {
             Some(0) => None,
             Some(NOT_EXECUTABLE) if self.holds.files && self.flaw.is_none() => Some(
-                "in the sandbox, running a file that it created requires `may.attributes`, and one outside the system \
-                 directories `may.read`"
+                "in the sandbox, running a file outside the system directories requires `may.read`"
                     .to_owned(),
             ),
             _ if self.errors.is_empty() => self.of_failure(&String::from_utf8_lossy(&self.last_line)),
@@ -187,6 +188,11 @@ impl Advisor {
         if self.holds.files && shows(UNAVAILABLE) {
             return Some(
                 "the sandbox blocks `/dev/shm` and the list of network interfaces, whatever `may` allows",
+            );
+        }
+        if is_blocked && shows(ATTRIBUTES) {
+            return Some(
+                "the sandbox changes modes, owners and times only where a program may write; `may.attributes` allows it everywhere",
             );
         }
         if self.network.is_off() && (is_blocked || is_offline) {

@@ -14,32 +14,28 @@ use std::process::Stdio;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::{fs, io};
 
-use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::{AgentFailure, is_out_of_descriptors};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::job::workspace;
-use anthill_contracts::ports::program::{Network, Process, Program, ProgramFiles, Programs, Variables};
-use anthill_contracts::ports::workspace::{WorkDirectory, WorkspacePrograms};
+use anthill_contracts::ports::program::{Process, Program, ProgramFiles, Programs, Variables};
+use anthill_contracts::ports::workspace::{StartError, View, WorkDirectory, WorkspacePrograms};
 use anthill_contracts::secret::{SecretRef, Vault};
-use anthill_text::redact::{Redactor, is_secret};
+use anthill_text::network::NetworkRules;
+use anthill_text::redact::is_secret;
 use tokio::process::Command;
-use tokio::runtime::Handle;
 
-use crate::hint::Advisor;
-use crate::keeper::{Keeper, MARK};
+use crate::keeper::Keeper;
+use crate::launch::Site;
 use crate::place::Folders;
-use crate::proxy::Proxy;
-use crate::running::{Belongings, Running};
 use crate::sandbox::{Places, Sandbox};
 use crate::scratch::Scratches;
-use crate::script::Script;
-use crate::traces::{Duty, Insider, Traces};
 use crate::warden::Warden;
 
 mod confinement;
 mod hint;
 mod java;
 mod keeper;
+mod launch;
 mod place;
 mod proxy;
 mod running;
@@ -50,13 +46,12 @@ mod sandbox;
 mod sandbox;
 mod scratch;
 mod script;
-mod shims;
 mod spawn;
 mod traces;
 mod warden;
 
 pub use confinement::Holds;
-pub use sandbox::{check_host_lists, holds, launch_if_requested};
+pub use sandbox::{check_host_lists, check_views, holds, launch_if_requested};
 
 /// Variables that every program is given, beside those that name its scratch folder.
 const USUAL_VARIABLES: [&str; 3] = ["PATH", "LANG", "LC_ALL"];
@@ -70,6 +65,9 @@ const GIT_CONFIG: &str = "/etc/gitconfig";
 /// Turns off the maintenance that git starts after a commit. It would print an error, because it may not detach.
 const GIT_SETTINGS: (&str, &str) = ("GIT_CONFIG_PARAMETERS", "'maintenance.auto=false'");
 
+/// The directory in a view's state that has its home and temporary directories.
+const PRIVATE: &str = "private";
+
 /// Most bytes of a file that holds a secret.
 const SECRET_BYTES_MAX: u64 = 64 * 1024;
 
@@ -80,6 +78,8 @@ pub struct Host {
     /// Where the files of bundles are laid out.
     folders: Folders,
     environment: BTreeMap<String, OsString>,
+    /// What the names in host lists may lead to.
+    network: NetworkRules,
     keeper: Arc<Keeper>,
     warden: Arc<Warden>,
     scratches: Arc<Scratches>,
@@ -103,6 +103,7 @@ impl Host {
         Self {
             keeper: Arc::new(Keeper::new(folder.clone())),
             warden: Arc::default(),
+            network: NetworkRules::default(),
             scratches: Arc::new(Scratches::new(folder.clone())),
             checkouts: Arc::new(Scratches::shared(temporary, &folder)),
             sandbox: OnceLock::new(),
@@ -118,6 +119,13 @@ impl Host {
     #[must_use]
     pub fn hiding(mut self, data_dir: PathBuf) -> Self {
         self.hidden = data_dir;
+        self
+    }
+
+    /// The same host, whose programs reach their listed hosts under these rules.
+    #[must_use]
+    pub fn with_network(mut self, network: NetworkRules) -> Self {
+        self.network = network;
         self
     }
 
@@ -235,7 +243,7 @@ impl Programs for Host {
         files: &ProgramFiles,
         variables: &Variables,
     ) -> Result<Box<dyn Process>, AgentFailure> {
-        self.launch(program, files, variables, None)
+        Ok(self.launch(program, files, variables, Site::Bundle)?)
     }
 }
 
@@ -260,7 +268,23 @@ impl WorkspacePrograms for Host {
         files: &ProgramFiles,
         variables: &Variables,
     ) -> Result<Box<dyn Process>, AgentFailure> {
-        self.launch(program, files, variables, Some(directory))
+        Ok(self.launch(program, files, variables, Site::Copy(directory))?)
+    }
+
+    fn start_in_view(
+        &self,
+        view: &View,
+        program: &Program,
+        files: &ProgramFiles,
+        variables: &Variables,
+    ) -> Result<Box<dyn Process>, StartError> {
+        self.launch(program, files, variables, Site::View(view))
+    }
+
+    fn import_roots(&self, program: &Program) -> Vec<PathBuf> {
+        self.sandbox()
+            .map(|sandbox| sandbox.import_roots(&program.may))
+            .unwrap_or_default()
     }
 }
 
@@ -274,88 +298,6 @@ fn not_started(what: &str, error: &io::Error) -> AgentFailure {
         detail: format!("{what} cannot be started: {error}"),
         // Every other task of the role would meet the same.
         concerns_job: true,
-    }
-}
-
-impl Host {
-    fn launch(
-        &self,
-        program: &Program,
-        files: &ProgramFiles,
-        variables: &Variables,
-        workspace: Option<&Path>,
-    ) -> Result<Box<dyn Process>, AgentFailure> {
-        let name = program.argv.first().map_or("", String::as_str);
-        let refused = |error: io::Error| not_started(&format!("`{name}`"), &error);
-        let (folder, hold) = self.folders.lay_out(files).map_err(refused)?;
-        let given = self.given(program).map_err(|detail| AgentFailure {
-            reason: ReasonCode::SecretMissing,
-            ..refused(io::Error::other(detail))
-        })?;
-        let marks = self.keeper.watch().map_err(refused)?;
-        let scratch = self.scratches.make().map_err(refused)?;
-        // No other program has a folder of this name.
-        let mark = format!("{marks}{}", scratch.name());
-        let path = self.executable(name, &folder);
-        let operand = program.argv.iter().skip(1).find_map(|word| files.files.get(word));
-        let script = Script::of(&path, operand.map(Blob::bytes), |name| self.found(name));
-        let executables: Vec<PathBuf> = script.interpreter.into_iter().chain([path.clone()]).collect();
-        let places = Places {
-            bundle: &folder,
-            scratch: scratch.path(),
-            workspace,
-            executables: &executables,
-        };
-        let mut command = self.command(program, &path, &places);
-        if workspace.is_some() && !program.may.attributes {
-            shims::install(&mut command, scratch.path(), self.environment.get("PATH")).map_err(refused)?;
-        }
-        command
-            .envs(variables.iter().map(|(name, value)| (name.as_ref(), value)))
-            .env(MARK, &mark)
-            .envs(given.iter().map(|(name, value)| (name, value)))
-            .env(java::OPTIONS, java::options(scratch.path(), &given));
-        let hosts = match &program.may.network {
-            Network::Hosts(hosts) if !hosts.is_empty() => {
-                proxy::announce(&mut command);
-                if program.may.network.has_endpoint() {
-                    proxy::announce_endpoint(&mut command);
-                }
-                hosts.as_slice()
-            }
-            _ => &[],
-        };
-        let (sandbox, runtime) = (self.sandbox().map_err(refused)?, Handle::current());
-        let outside = self.keeper.shell().filter(|_| sandbox.holds_signals());
-        let advisor = Advisor::new(
-            program.may.network.clone(),
-            sandbox.holds(&program.may),
-            script.flaw,
-        );
-        let name = name.to_owned();
-        let started = sandbox.within((&program.may, &places), move |spawner| {
-            let spawned = {
-                let _within = runtime.enter();
-                spawner.spawn(&mut command, &name)?
-            };
-            let (insider, duty) = outside.and_then(Insider::here).unzip();
-            Ok(((spawned, insider), move || duty.map_or((), Duty::fulfil)))
-        });
-        let ((child, listener), insider) = started.map_err(|error| refused(advisor.explain_start(error)))?;
-        let proxy = listener.map(|listener| Proxy::start(listener, hosts));
-        let belongings = Belongings {
-            keeper: Arc::clone(&self.keeper),
-            warden: Arc::clone(&self.warden),
-            redactor: Redactor::new(secrets(program, &given)),
-            advisor,
-            folder: hold,
-            scratch,
-            workspace: workspace.map(Path::to_owned),
-            traces: Traces { mark, insider },
-            proxy: proxy.transpose().map_err(refused)?,
-        };
-        let running = Running::new(child, &program.may, belongings);
-        Ok(Box::new(running.map_err(refused)?))
     }
 }
 

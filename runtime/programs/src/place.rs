@@ -136,7 +136,7 @@ fn mend(folder: &Path, files: &ProgramFiles) -> io::Result<()> {
         // A process with this number may have been killed before.
         let _ = fs::remove_file(&unfinished);
         fs::write(&unfinished, blob.bytes())?;
-        // A copy has the same mode, and no program can change that of its copy. The sandbox keeps it from writing to the original.
+        // A copy has the same mode. The sandbox keeps a program from writing to the original.
         fs::set_permissions(&unfinished, Permissions::from_mode(0o700))?;
         if path.is_dir() {
             fs::remove_dir_all(&path)?;

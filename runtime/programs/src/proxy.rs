@@ -12,6 +12,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use anthill_contracts::ports::program::ENDPOINT_HOST;
+use anthill_text::network::NetworkRules;
 use futures::future::{self, BoxFuture, Either, FutureExt as _};
 use futures::stream::{self, StreamExt as _};
 use http_body_util::combinators::UnsyncBoxBody;
@@ -71,6 +72,7 @@ type Transfer = BoxFuture<'static, ()>;
 /// What a program may reach.
 struct Reach {
     hosts: Vec<String>,
+    rules: NetworkRules,
     endpoint: Option<Arc<Endpoint>>,
 }
 
@@ -85,7 +87,11 @@ pub(crate) struct Proxy {
 
 impl Proxy {
     /// Serves this listener on the current runtime.
-    pub(crate) fn start(listener: std::net::TcpListener, hosts: &[String]) -> io::Result<Self> {
+    pub(crate) fn start(
+        listener: std::net::TcpListener,
+        hosts: &[String],
+        rules: &NetworkRules,
+    ) -> io::Result<Self> {
         listener.set_nonblocking(true)?;
         let endpoint = hosts.iter().any(|host| host == ENDPOINT_HOST).then(Arc::default);
         let reach = Reach {
@@ -95,6 +101,7 @@ impl Proxy {
                 .cloned()
                 .collect(),
             endpoint: endpoint.clone(),
+            rules: rules.clone(),
         };
         let serving = serve(TcpListener::from_std(listener)?, Arc::new(reach)).boxed();
         let serving = Arc::new(Mutex::new(Some(serving)));
@@ -167,7 +174,7 @@ async fn serve_client(client: TcpStream, reach: Arc<Reach>) {
                 .is_none_or(|to| to.as_str() == ADDRESS.to_string());
             Ok::<_, Infallible>(match reach.endpoint.as_ref().filter(|_| is_own) {
                 Some(endpoint) => endpoint.respond(request).await.map(EitherBody::Right),
-                None => respond(request, &reach.hosts, &tx).await.unwrap_or_else(refuse),
+                None => respond(request, &reach, &tx).await.unwrap_or_else(refuse),
             })
         }
     });
@@ -190,13 +197,13 @@ async fn serve_client(client: TcpStream, reach: Arc<Reach>) {
 
 async fn respond(
     mut request: Request<Incoming>,
-    hosts: &[String],
+    reach: &Reach,
     transfers: &mpsc::Sender<Transfer>,
 ) -> Result<Reply, Refusal> {
-    let url = target::allowed(request.method(), request.uri(), hosts)?;
+    let url = target::allowed(request.method(), request.uri(), &reach.hosts, &reach.rules)?;
     let failed = |error: &dyn std::fmt::Display| Refusal::unreachable(&url, error);
     let slot = transfers.reserve().await.map_err(|error| failed(&error))?;
-    let connecting = timeout(TIMEOUT, target::connect(&url)).await;
+    let connecting = timeout(TIMEOUT, target::connect(&url, &reach.rules)).await;
     let server = connecting.map_err(|_| failed(&"timed out"))??;
     // If the program or this process is killed, the kernel must discard unsent data instead of delivering it later.
     set_socket_linger(&server, Some(Duration::ZERO)).map_err(|error| failed(&error))?;

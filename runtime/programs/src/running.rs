@@ -17,6 +17,7 @@ use futures::future::BoxFuture;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout};
+use tokio::task::JoinSet;
 use tokio::time::Sleep;
 
 use crate::hint::Advisor;
@@ -62,7 +63,9 @@ pub(crate) struct Belongings {
     /// Keeps the files of its bundle.
     pub(crate) folder: FolderHold,
     pub(crate) scratch: Scratch,
-    pub(crate) workspace: Option<PathBuf>,
+    /// Further directories that count towards its limit on files.
+    pub(crate) workspace: Vec<PathBuf>,
+    pub(crate) tasks: JoinSet<()>,
     pub(crate) traces: Traces,
     /// Only for a program with a host list.
     pub(crate) proxy: Option<Proxy>,
@@ -100,6 +103,7 @@ pub(crate) struct Running {
     disk_mib: u32,
     /// These go when the group has ended.
     _folder: FolderHold,
+    _tasks: JoinSet<()>,
     scratch: Scratch,
 }
 
@@ -156,6 +160,7 @@ impl Running {
             folder,
             scratch,
             workspace,
+            tasks,
             traces,
             proxy,
         } = belongings;
@@ -193,6 +198,7 @@ impl Running {
             excess,
             disk_mib: may.disk_mib,
             _folder: folder,
+            _tasks: tasks,
             scratch,
         })
     }
@@ -395,7 +401,7 @@ impl Running {
 
 /// Sets what the operating system itself holds each process to. What a program takes in all is the warden's affair.
 #[cfg(target_os = "linux")]
-fn limit(program: Pid, may: &Permits) {
+pub(crate) fn limit(program: Pid, may: &Permits) {
     use rustix::process::{Resource, Rlimit, getrlimit, prlimit};
 
     const MIB: u64 = 1024 * 1024;

@@ -5,9 +5,10 @@
 //! fork and exec, which would need unsafe code, and a fork that takes ten times as long beside a large runtime. The kernel
 //! enforces what it knows of; [`holds`] says what that is.
 //!
-//! Only a program with a host list gets a [namespace], because namespaces need rights that containers do not give. A
-//! [launcher] costs another exec, and is used only for that namespace or for access to the program's [own process](own_process).
+//! Namespaces need rights that containers do not give, so only a host list gets a [namespace], and only a workspace a [view]. A
+//! [launcher] costs another exec, and is used only for those or for access to the program's [own process](own_process).
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
 use std::io;
@@ -23,24 +24,30 @@ use landlock::{
     ABI, Access as _, AccessFs, AccessNet, BitFlags, PathBeneath, PathFd, Ruleset, RulesetAttr as _,
     RulesetCreated, RulesetCreatedAttr as _, RulesetError, Scope,
 };
-use tokio::process::{Child, Command};
+use tokio::process::Command;
+use tokio::task::JoinSet;
 
+use self::attributes::AttributeBroker;
 use self::editable::Sources;
 use self::filter::{Filter, KEEPS_WHOLE};
 use self::launcher::Launcher;
 use self::starter::Starter;
 use crate::confinement::Holds;
-use crate::spawn::until_free;
+use crate::spawn::{Spawned, until_free};
 
+mod attributes;
 mod editable;
+mod entry;
 mod filter;
 mod launcher;
 mod namespace;
 mod own_process;
 mod runtimes;
 mod starter;
+mod view;
 
-pub use launcher::launch_if_requested;
+pub use entry::launch_if_requested;
+pub use view::check_views;
 
 /// The newest version of Landlock whose restrictions are asked for.
 const WANTED: ABI = ABI::V6;
@@ -122,6 +129,11 @@ pub(crate) struct Sandbox {
     ground: Vec<(PathFd, Reach)>,
     /// The paths of the same places, including the hidden directory where it lies in one.
     ground_paths: Vec<PathBuf>,
+    /// The same places as programs name them, and the links on those paths.
+    ground_names: Vec<PathBuf>,
+    ground_links: BTreeMap<PathBuf, PathBuf>,
+    /// The directories on `PATH` outside the system, each with what else its programs need in a view.
+    linked: Vec<(PathBuf, OnceLock<Vec<PathBuf>>)>,
     /// The Python environments on `PATH`.
     environments: Vec<PathBuf>,
     /// The home directory of this process.
@@ -157,7 +169,10 @@ struct Grants {
 }
 
 /// How a confined thread starts its program.
+#[derive(Default)]
 pub(crate) struct Spawner {
+    /// Set if the program changes attributes through this process.
+    broker: Option<AttributeBroker>,
     /// The listener for the proxy, if this thread is in a new network namespace.
     listener: Option<TcpListener>,
     /// Set if the program is not started directly.
@@ -173,26 +188,38 @@ impl Spawner {
                     .apply()
                     .map_err(namespace::unenforced)?;
                 let listener = Some(listener);
-                return Ok(Self { listener, launcher });
+                return Ok(Self {
+                    broker: None,
+                    listener,
+                    launcher,
+                });
             }
             Err(error) => error,
         };
         match launcher.or_else(|| Launcher::new(may, landlock)) {
             Some(launcher) if error.kind() == io::ErrorKind::PermissionDenied => Ok(Self {
-                listener: None,
                 launcher: Some(launcher.isolating()),
+                ..Self::default()
             }),
             _ => Err(namespace::unenforced(error)),
         }
     }
 
-    /// Starts the program that its bundle calls `name`. Also returns the listener for its proxy, if it has a host list.
-    pub(crate) fn spawn(self, command: &mut Command, name: &str) -> io::Result<(Child, Option<TcpListener>)> {
+    /// Starts the program that its bundle calls `name`.
+    pub(crate) fn spawn(self, command: &mut Command, name: &str) -> io::Result<Spawned> {
+        let mut tasks = JoinSet::new();
+        if let Some(broker) = self.broker {
+            broker.serve(&mut tasks)?;
+        }
         let (child, listener) = match self.launcher {
             Some(launcher) => launcher.spawn(command.as_std(), name)?,
             None => (until_free(|| command.spawn())?, None),
         };
-        Ok((child, listener.or(self.listener)))
+        Ok(Spawned {
+            child,
+            listener: listener.or(self.listener),
+            tasks,
+        })
     }
 }
 
@@ -205,18 +232,34 @@ impl Sandbox {
         let mut read: Vec<PathBuf> = SYSTEM.iter().map(PathBuf::from).collect();
         read.extend(runtimes::settings(Path::new("/etc")));
         let mut environments = Vec::new();
+        let mut linked = Vec::new();
+        let mut ground_links = BTreeMap::new();
         let folders = search.map(std::env::split_paths).into_iter().flatten();
         for folder in folders.filter(|folder| folder.is_absolute()) {
             let roots = ON_PATH.map(|name| runtimes::roots(&folder.join(name), home.as_deref()));
             read.extend(roots.iter().flatten().flat_map(|root| runtimes::parts(root)));
             let [.., of_python] = roots;
             environments.extend(of_python);
+            for name in ON_PATH {
+                view::add_links(&folder.join(name), &mut ground_links);
+            }
             read.extend(runtimes::beside(&folder));
+            linked.extend(
+                fs::canonicalize(&folder)
+                    .ok()
+                    .filter(|real| !real.starts_with("/usr"))
+                    .map(|real| (real, OnceLock::new())),
+            );
             read.push(folder);
         }
         environments.sort_unstable();
         environments.dedup();
-        let mut ground_paths = outermost(read.into_iter());
+        read.retain(|path| path.exists());
+        for path in &read {
+            view::add_links(path, &mut ground_links);
+        }
+        let ground_names = read;
+        let mut ground_paths = outermost(ground_names.iter().cloned());
         let read = ground_paths
             .iter()
             .flat_map(|place| around(place.clone(), &hidden));
@@ -228,6 +271,9 @@ impl Sandbox {
         Ok(Self {
             ground,
             ground_paths,
+            ground_names,
+            ground_links,
+            linked,
             environments,
             home,
             hidden,
@@ -273,17 +319,25 @@ impl Sandbox {
         // A starter's filter would forbid creating the namespace.
         let threads = (!has_host_list).then(|| self.starter(may)).transpose()?;
         let is_filtered = threads.is_none_or(Starter::is_filtered);
+        let own = [places.scratch]
+            .into_iter()
+            .chain(places.workspace)
+            .map(Path::to_owned);
+        let writable = own.chain(may.write.iter().cloned()).collect();
         let (may, landlock) = (may.clone(), self.landlock);
         let (answer, answered) = sync_channel(1);
         let restrict = move || {
-            let spawner = if has_host_list {
+            let mut spawner = if has_host_list {
                 Spawner::isolating(&may, landlock, launcher)?
             } else {
                 Spawner {
-                    listener: None,
                     launcher,
+                    ..Spawner::default()
                 }
             };
+            if is_filtered && !may.attributes {
+                spawner.broker = AttributeBroker::intercept(writable)?;
+            }
             let needed = spawner.launcher.iter().flat_map(Launcher::needs);
             for (path, reach) in needed.filter_map(|path| opened(path, reading(path))) {
                 let rule = PathBeneath::new(path, reach);
@@ -372,6 +426,14 @@ impl Sandbox {
         }
         grants.read.extend(inherited(places.bundle));
         grants
+    }
+
+    /// Returns the directories in which a program's Python finds editable installs.
+    pub(crate) fn import_roots(&self, may: &Permits) -> Vec<PathBuf> {
+        let environments = self.environments.iter().chain(&may.read);
+        environments
+            .flat_map(|root| Sources::of_trusted(root, self.home.as_deref()).roots)
+            .collect()
     }
 
     /// Returns the launcher for a program that may read its own statistics.

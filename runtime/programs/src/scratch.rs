@@ -177,7 +177,7 @@ impl Drop for Scratch {
 }
 
 /// Removes a folder with all that it holds, also where a program has made folders that their owner may not change.
-fn remove_all(folder: &Path) {
+pub(crate) fn remove_all(folder: &Path) {
     let removed = fs::remove_dir_all(folder).or_else(|_| {
         unlock(CWD, folder.as_os_str());
         fs::remove_dir_all(folder)

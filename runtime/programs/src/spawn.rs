@@ -2,6 +2,19 @@
 //! being started at the same time.
 
 use std::io;
+use std::net::TcpListener;
+
+use tokio::process::Child;
+use tokio::task::JoinSet;
+
+/// A process that has just started.
+pub(crate) struct Spawned {
+    pub(crate) child: Child,
+    /// The listener for its proxy, if it has a host list.
+    pub(crate) listener: Option<TcpListener>,
+    /// The tasks that serve its sandbox.
+    pub(crate) tasks: JoinSet<()>,
+}
 
 /// Most tries to start a program whose file is busy.
 pub(crate) const TRIES_MAX: u32 = 50;

@@ -3,10 +3,12 @@
 use std::os::unix::process::CommandExt as _;
 use std::time::Duration;
 
+use anthill_contracts::digest::Blob;
 use anthill_contracts::ports::clock::{Clock as _, SystemClock};
 use anthill_contracts::ports::program::{Exit, Heard, Told};
 
 use super::*;
+use crate::keeper::MARK;
 use crate::running::{COMPLAINT_BYTES_MAX, HELD_BYTES_MAX, LINE_BYTES_MAX, OUTPUT_BYTES_MAX, SILENCE_MAX};
 use crate::spawn::{TRIES_MAX, until_free};
 

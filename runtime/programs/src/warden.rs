@@ -54,6 +54,8 @@ struct Watched {
     may: Permits,
     /// The directories whose size counts.
     written: Vec<PathBuf>,
+    /// The free space on their disks when one of them first could not be read.
+    free_bytes: OnceLock<u64>,
     excess: Excess,
     traces: Traces,
     /// Its processes at the last look: one that loses its parent after that is still known.
@@ -126,6 +128,7 @@ impl Warden {
             group,
             may: may.clone(),
             written,
+            free_bytes: OnceLock::new(),
             excess: Arc::clone(&excess),
             traces,
             seen: Mutex::default(),
@@ -439,6 +442,7 @@ fn look(program: &Watched, own: &[Process]) {
             (&program.written, nameless_bytes(own)),
             program.may.disk_mib,
             FILES_MAX,
+            || growth(program),
         )
     };
     let Some(excess) = excess(taken(own), &program.may, exactly).or_else(disk) else {
@@ -479,16 +483,28 @@ fn nameless_bytes(processes: &[Process]) -> u64 {
     each.values().sum()
 }
 
-/// Whether this failure to look at a file means that it is there, and hidden: by permissions, or by a path that is too long.
-fn is_hidden(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidFilename
-    )
+/// Returns by how many bytes the disk of a program has filled since this was first asked. Tests of permissions lock their own
+/// directories, and this bounds what they can hide there.
+fn growth(program: &Watched) -> u64 {
+    let disks = program.written.iter().flat_map(rustix::fs::statvfs);
+    let free: BTreeMap<u64, u64> = disks
+        .map(|disk| (disk.f_fsid, disk.f_bfree * disk.f_frsize))
+        .collect();
+    let free = free.values().sum();
+    program.free_bytes.get_or_init(|| free).saturating_sub(free)
 }
 
 /// What of some folders' files is too much, beside some bytes elsewhere: their bytes, or their number.
-fn too_much_in((folders, mut bytes): (&[PathBuf], u64), mib_max: u32, files_max: usize) -> Option<String> {
+fn too_much_in(
+    (folders, mut bytes): (&[PathBuf], u64),
+    mib_max: u32,
+    files_max: usize,
+    growth: impl Fn() -> u64,
+) -> Option<String> {
+    let is_hidden = |error: &io::Error| match error.kind() {
+        io::ErrorKind::PermissionDenied => growth() > u64::from(mib_max) * MIB,
+        kind => kind == io::ErrorKind::InvalidFilename,
+    };
     let hidden = || Some("files in a directory that cannot be measured".to_owned());
     let too_large =
         |bytes| (bytes > u64::from(mib_max) * MIB).then(|| format!("more than {mib_max} MiB in files"));

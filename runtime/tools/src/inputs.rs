@@ -394,6 +394,14 @@ impl Sources for FolderSources {
         self.roots.directory()
     }
 
+    fn is_upload(&self) -> bool {
+        self.roots.is_upload()
+    }
+
+    fn selects(&self, path: &str, is_directory: bool) -> bool {
+        self.roots.selects(path, is_directory)
+    }
+
     fn snapshot(&self, workspace: &WorkspaceSpec) -> Result<Vec<Blob>, SourceError> {
         Ok(self.roots.copy(workspace)?.packs())
     }

@@ -5,6 +5,8 @@
 pub(crate) mod apply;
 pub(crate) mod checkout;
 mod disk;
+pub(crate) mod ignored;
+pub(crate) mod mask;
 pub(crate) mod merge;
 pub(crate) mod patch;
 pub(crate) mod scan;

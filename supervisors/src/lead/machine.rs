@@ -156,6 +156,7 @@ pub struct Lead<B = NoBugs> {
     merging: Option<Blob>,
     /// Whether the patch of the workspace is being made.
     is_patch_asked: bool,
+    interim_patch: workspace::InterimPatch,
     /// The job as workers of other models than its own see it.
     routed: BTreeMap<ModelName, Arc<JobSpec>>,
     /// The body of the node's output that a tool has changed last.
@@ -229,6 +230,7 @@ impl<B: Bugs> Lead<B> {
             undoing: None,
             merging: None,
             is_patch_asked: false,
+            interim_patch: workspace::InterimPatch::NotAsked,
             routed: BTreeMap::new(),
             newest_body: None,
             stale_copies: BTreeSet::new(),

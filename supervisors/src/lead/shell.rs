@@ -787,6 +787,8 @@ fn agent_ports(
             copy.base.clone(),
             Commands {
                 bash: roles.bundle().bash.clone(),
+                reads_ignored: copy.ignored != Some(false),
+                input: Some(Arc::clone(&arguments.sources)),
                 origin: arguments
                     .sources
                     .directory()

@@ -15,7 +15,7 @@ use super::data::assert_includes;
 use super::fixture::{job_id, listed, unpack};
 
 /// The fixtures for which `make.sh` ran `open_work`.
-const WITH_OPEN_WORK: [&str; 8] = [
+const WITH_OPEN_WORK: [&str; 9] = [
     "643af24e",
     "journal-12",
     "journal-13",
@@ -24,6 +24,7 @@ const WITH_OPEN_WORK: [&str; 8] = [
     "journal-16",
     "journal-17",
     "journal-18",
+    "journal-19",
 ];
 
 /// No lesson is withheld at random.

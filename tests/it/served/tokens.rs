@@ -26,6 +26,16 @@ fn people_call_with_tokens_of_their_identity_provider() {
     ));
     let status = |token: &str| served.call(("GET", "/v1/jobs"), Some(token), None).status;
 
+    let metadata = served
+        .call(("GET", "/.well-known/oauth-protected-resource/mcp"), None, None)
+        .json();
+    assert_eq!(metadata["authorization_servers"], json!([provider.url]));
+    assert!(
+        metadata["resource"]
+            .as_str()
+            .is_some_and(|url| url.starts_with("http://") && url.ends_with("/mcp"))
+    );
+
     let of_staff = json!({ "tenant": "web", "groups": ["staff"] });
     let token = login("anthill", &of_staff);
     assert_eq!(status(&token), 200);

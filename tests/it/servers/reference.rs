@@ -8,16 +8,8 @@ use super::*;
 use crate::external::mcp::node;
 use crate::served::commands::shell;
 
-/// The client scenarios of the current revision that need no OAuth.
-const SCENARIOS: [&str; 7] = [
-    "tools_call",
-    "request-metadata",
-    "sep-2322-client-request-state",
-    "http-standard-headers",
-    "http-custom-headers",
-    "http-invalid-tool-headers",
-    "json-schema-ref-no-deref",
-];
+/// Questions of the older revision and extensions, which the client does not declare.
+const UNDECLARED: [&str; 2] = ["elicitation-sep1034", "[extension]"];
 
 #[test]
 fn a_job_uses_the_four_reference_servers() {
@@ -139,22 +131,39 @@ fn an_http_server_gets_its_token_from_a_variable() {
 }
 
 #[test]
-fn the_client_scenarios_without_oauth_pass() {
+fn the_client_scenarios_pass() {
     let Some((scripts, node)) = node() else { return };
-    for scenario in SCENARIOS {
-        let Some(place) = with_caller("\"*\"") else {
-            return;
-        };
+    let suite = format!(
+        "'{}' '{}/node_modules/.bin/conformance'",
+        node.display(),
+        scripts.display()
+    );
+    let listed = shell(&workplace(), &format!("{suite} list --client")).end().ok();
+    let declared = listed
+        .lines()
+        .filter(|line| !UNDECLARED.iter().any(|part| line.contains(part)));
+    // Each runs in its newest revision.
+    let mut scenarios: Vec<String> = declared
+        .filter_map(|line| {
+            let (name, revisions) = line
+                .trim()
+                .strip_prefix("- ")?
+                .strip_suffix(']')?
+                .split_once(" [")?;
+            Some(format!("{name} --spec-version {}", revisions.rsplit(',').next()?))
+        })
+        .collect();
+    scenarios.push("auth/client-credentials-basic".to_owned());
+    assert_eq!(scenarios.len(), 38);
+    for scenario in scenarios {
+        let Some(place) = with_caller("\"*\"") else { return };
         place.write("client.py", include_str!("conformance.py"));
-        let suite = format!(
-            "'{}' '{}/node_modules/.bin/conformance'",
-            node.display(),
-            scripts.display()
-        );
         let client = format!("{PYTHON} client.py {}", env!("CARGO_BIN_EXE_anthill"));
-        let command = format!(
-            "{suite} client --command '{client}' --scenario {scenario} --spec-version 2026-07-28 --timeout 170000"
-        );
-        shell(&place, &command).end().ok();
+        shell(
+            &place,
+            &format!("{suite} client --command '{client}' --scenario {scenario} --timeout 170000"),
+        )
+        .end()
+        .ok();
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anthill_contracts::job::bundle::TEXT;
-use anthill_contracts::ports::mcp::{McpCall, McpServer, McpTransport};
+use anthill_contracts::ports::mcp::{McpCall, McpOAuth, McpServer, McpTransport};
 use anthill_contracts::ports::program::{Permits, Program};
 use anthill_contracts::ports::tool::{OwnTool, Repeats, TOOL_NAME_CHARS_MAX, ToolRun, is_tool_name};
 use anthill_text::redact::is_secret;
@@ -38,6 +38,8 @@ struct Entry {
     #[serde(default)]
     env: BTreeMap<String, Value>,
     url: Option<String>,
+    #[serde(default)]
+    oauth: Value,
     #[serde(default)]
     headers: BTreeMap<String, String>,
     #[serde(default)]
@@ -137,21 +139,25 @@ impl Reader<'_> {
             errors_have_no_effect,
             stateless,
         } = entry.anthill;
-        for key in entry.others.keys() {
-            let remedy = match written::nearest(key, ["args", "command", "env", "headers", "url"]) {
-                Some(meant) => format!("write `{meant}`, if you mean that"),
-                None => {
-                    "set permissions and limits under `anthill`, and approvals in `policy.toml`".to_owned()
-                }
-            };
-            self.warn(line, format!("`{key}` of the server `{name}` is ignored"), remedy);
-        }
+        self.ignored_keys(
+            &name,
+            entry.others.keys(),
+            &["args", "command", "env", "headers", "oauth", "url"],
+            line,
+        );
         let env: BTreeMap<_, _> = entry
             .env
             .into_iter()
             .map(|(key, value)| (key, plain(value)))
             .collect();
-        let mut values = env.iter().chain(&entry.headers);
+        let oauth = self.oauth(&name, entry.oauth, line);
+        let secret = oauth
+            .as_ref()
+            .and_then(|oauth| Some(("clientSecret".to_owned(), oauth.client_secret.clone()?)));
+        let mut values = env
+            .iter()
+            .chain(&entry.headers)
+            .chain(secret.as_ref().map(|(key, value)| (key, value)));
         if let Some((key, _)) =
             values.find(|(key, value)| is_secret(key, value) && variables::names(value).is_empty())
         {
@@ -201,7 +207,65 @@ impl Reader<'_> {
             silence_seconds_max,
             errors_have_no_effect,
             stateless,
+            oauth,
         })
+    }
+
+    fn ignored_keys<'k>(
+        &mut self,
+        name: &str,
+        keys: impl Iterator<Item = &'k String>,
+        known: &[&str],
+        line: usize,
+    ) {
+        for key in keys.filter(|key| !known.contains(&key.as_str())) {
+            let remedy = match written::nearest(key, known.iter().copied()) {
+                Some(meant) => format!("write `{meant}`, if you mean that"),
+                None => {
+                    "set permissions and limits under `anthill`, and approvals in `policy.toml`".to_owned()
+                }
+            };
+            self.warn(line, format!("`{key}` of the server `{name}` is ignored"), remedy);
+        }
+    }
+
+    /// Reads a server's `oauth`. Other clients have their own keys there, so a problem is only a warning.
+    fn oauth(&mut self, name: &str, mut written: Value, line: usize) -> Option<Box<McpOAuth>> {
+        let known = [
+            "callbackPort",
+            "clientCredentials",
+            "clientId",
+            "clientSecret",
+            "issuer",
+            "scopes",
+        ];
+        self.ignored_keys(name, written.as_object()?.keys(), &known, line);
+        if let Some(scopes) = written["scopes"].as_array() {
+            written["scopes"] = scopes
+                .iter()
+                .cloned()
+                .map(plain)
+                .collect::<Vec<_>>()
+                .join(" ")
+                .into();
+        }
+        let oauth: McpOAuth = serde_json::from_value(written)
+            .inspect_err(|error| {
+                self.warn(
+                    line,
+                    format!("`oauth` of the server `{name}` is ignored: {error}"),
+                    "correct the value",
+                );
+            })
+            .ok()?;
+        if oauth.client_credentials && (oauth.client_id.is_none() || oauth.client_secret.is_none()) {
+            self.flaw(
+                line,
+                format!("`clientCredentials` of the server `{name}` lacks a client"),
+                "add `clientId` and `clientSecret`",
+            );
+        }
+        Some(Box::new(oauth))
     }
 
     fn locked_tools(&mut self, server: &Arc<McpServer>, tools: &BTreeMap<String, LockedTool>) {

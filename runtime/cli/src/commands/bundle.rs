@@ -85,7 +85,7 @@ pub(super) fn perform(common: &Common, command: BundleCommand, console: &mut Con
         BundleCommand::Check { dir } => check(&dir, &common.call(), console),
         BundleCommand::Show { bundle } => show(&meant(common, bundle.as_deref())?, console),
         BundleCommand::Install { dir } => servers::install(common, &dir, console),
-        BundleCommand::Lock { dir } => servers::lock(common, &dir, console),
+        BundleCommand::Lock { dir, tenant } => servers::lock(common, &dir, &tenant, console),
         BundleCommand::List => list(common, console),
         BundleCommand::Version(command) => change(common, command, console),
         BundleCommand::Rollout(command) => super::rollout::perform(common, command, console),

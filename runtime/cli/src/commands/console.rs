@@ -39,7 +39,7 @@ pub(super) fn open(common: &Common, is_opened: bool, console: &mut Console) -> R
 
 /// Opens a link through a private file, because every user of the machine can read a command line.
 #[expect(clippy::disallowed_methods, reason = "the user's choice of browser")]
-fn launch(link: &str) -> io::Result<()> {
+pub(super) fn launch(link: &str) -> io::Result<()> {
     let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
     let has_desktop = variable("DISPLAY")
         .or_else(|| variable("WAYLAND_DISPLAY"))
@@ -52,7 +52,7 @@ fn launch(link: &str) -> io::Result<()> {
     let is_plain = link.starts_with("http")
         && link
             .bytes()
-            .all(|byte| byte.is_ascii_graphic() && !b"\"<>&".contains(&byte));
+            .all(|byte| byte.is_ascii_graphic() && !b"\"<>".contains(&byte));
     let Some(browser) = variable("BROWSER")
         .or(desktop.map(OsString::from))
         .filter(|_| is_plain)
@@ -64,6 +64,7 @@ fn launch(link: &str) -> io::Result<()> {
         .suffix(".html")
         .tempfile()?
         .keep()?;
+    let link = link.replace('&', "&amp;");
     writeln!(
         file,
         "<!doctype html><meta http-equiv=\"refresh\" content=\"0;url={link}\"><title>anthill</title>"

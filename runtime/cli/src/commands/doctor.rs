@@ -17,6 +17,7 @@ use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::model::{ModelError, Models};
 use anthill_contracts::ports::sources::{Listing, Sources as _};
 use anthill_contracts::ports::store::Close;
+use anthill_contracts::ports::workspace::WITHOUT_VIEW;
 use anthill_daemon::static_model::StaticModelSource;
 use anthill_models::Registry;
 use anthill_programs::Holds;
@@ -118,6 +119,7 @@ pub(super) fn doctor(
         open_file_limit(),
         sandbox(anthill_programs::holds()),
         host_lists(anthill_programs::check_host_lists()),
+        workspaces(),
     ];
     checks.extend(data((config, &setting.call), &clock));
     checks.extend(database::checks(arguments.store.as_deref())?);
@@ -238,6 +240,22 @@ fn host_lists(checked: io::Result<()>) -> Check {
             "a host list in `may.network` is enforced",
         ),
         Err(error) => Check::new("host lists", Verdict::Warning, error.to_string()),
+    }
+}
+
+/// Reports whether the commands of a workspace behave as they do in its project.
+fn workspaces() -> Check {
+    match anthill_programs::check_views() {
+        Ok(()) => Check::new(
+            "workspaces",
+            Verdict::Good,
+            "commands run at the project's path, with their own loopback",
+        ),
+        Err(error) => Check::new(
+            "workspaces",
+            Verdict::Warning,
+            format!("{error}; unless anthill may create user and mount namespaces, {WITHOUT_VIEW}"),
+        ),
     }
 }
 

@@ -102,7 +102,7 @@ pub(super) fn perform(common: &Common, command: JobCommand, console: &mut Consol
             JobCommand::Transcript { job, task, step } => {
                 transcript::print(&*jobs, (&job, &task, step), console).await
             }
-            _ => unreachable!("carried out above"),
+            _ => unreachable!("the first match returns for every other subcommand"),
         }
     })
 }

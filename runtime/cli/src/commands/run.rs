@@ -66,6 +66,7 @@ pub(super) fn run(common: &Common, arguments: RunArguments, console: &mut Consol
     }
     if !common.quiet {
         warn_about_agents(&spec);
+        warn_about_monorepo(&spec);
     }
     warn_about_policy(&setting, &spec);
     let audience = Audience::of(console, common.quiet);
@@ -98,12 +99,43 @@ fn warn_about_agents(spec: &JobSpec) {
                 "warning: no role can edit the workspace; give one `Edit`, `Write` or `Bash` in `tools`",
             );
         }
+        (Some(workspace), _) if workspace.hidden && workspace.ignored.is_none() => notices::notice(
+            "commands can read files that git ignores, except credentials such as `.env`; `workspace = { ignored = false }` in a job file hides them",
+        ),
         _ => {}
     }
     if let Some(BundleRef::Folder(path)) = &spec.bundle {
         for warning in bundles::agent_warnings(path, &asking) {
             notices::notice(&format!("warning: {warning}"));
         }
+    }
+}
+
+/// Warns if the input of a workspace is one package of a larger project.
+fn warn_about_monorepo(spec: &JobSpec) {
+    let input = spec
+        .inputs
+        .first()
+        .filter(|_| spec.workspace.is_some())
+        .and_then(|input| input.path.canonicalize().ok());
+    let root = input
+        .iter()
+        .flat_map(|input| input.ancestors())
+        .find(|root| root.join(".git").exists());
+    let manifests = ["Cargo.toml", "package.json", "pom.xml", "pyproject.toml"];
+    let is_shared = |root: &&std::path::Path| {
+        input.as_ref().is_some_and(|input| {
+            input != root
+                && manifests
+                    .iter()
+                    .any(|name| [root, &**input].iter().all(|place| place.join(name).exists()))
+        })
+    };
+    if let Some(root) = root.filter(is_shared) {
+        notices::notice(&format!(
+            "warning: commands cannot see the rest of `{}`; if the build needs it, use that as the input",
+            root.display()
+        ));
     }
 }
 

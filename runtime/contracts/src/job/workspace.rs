@@ -8,7 +8,8 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::de::{MapAccess, SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::ser::SerializeStruct as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::digest::Digest;
 
@@ -30,11 +31,14 @@ pub const CHANGES: &str = "workspace.changes";
 /// The name of the artifact that holds the patch.
 pub const PATCH: &str = "workspace.patch";
 
+/// The contract of a patch that was made for a pause. It includes unfinished work, and is never applied.
+pub const INTERIM_PATCH: &str = "workspace.interim";
+
 /// The environment variable with the directory of a program's copy.
 pub const VARIABLE: &str = "ANTHILL_WORKSPACE";
 
 /// Settings of a workspace.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct WorkspaceSpec {
     /// Whether a successful job asks for approval to apply its patch to the input directory.
@@ -42,9 +46,30 @@ pub struct WorkspaceSpec {
     /// Whether files and directories whose names start with a dot are copied.
     pub hidden: bool,
     /// The blobs that hold the copy. The node sets them, whatever a file says.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(skip)]
     pub base: Vec<Digest>,
+    /// Whether commands can read the files that git ignores, other than credentials; the default is true. They can always read
+    /// `.venv` and `node_modules`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ignored: Option<bool>,
+}
+
+/// The journal stores fields by position, so there only the last ones can be left out.
+impl Serialize for WorkspaceSpec {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let has_base = !self.base.is_empty() || self.ignored.is_some() && !serializer.is_human_readable();
+        let count = 2 + usize::from(has_base) + usize::from(self.ignored.is_some());
+        let mut fields = serializer.serialize_struct("WorkspaceSpec", count)?;
+        fields.serialize_field("apply", &self.apply)?;
+        fields.serialize_field("hidden", &self.hidden)?;
+        if has_base {
+            fields.serialize_field("base", &self.base)?;
+        }
+        if self.ignored.is_some() {
+            fields.serialize_field("ignored", &self.ignored)?;
+        }
+        fields.end()
+    }
 }
 
 impl Default for WorkspaceSpec {
@@ -52,6 +77,7 @@ impl Default for WorkspaceSpec {
         Self {
             apply: false,
             hidden: true,
+            ignored: None,
             base: Vec::new(),
         }
     }

@@ -53,11 +53,13 @@ pub enum ControlSpace {
     Schedules,
     /// The latest rollout of each bundle and its withdrawn versions, by tenant and name.
     Rollouts,
+    /// OAuth tokens for MCP servers, by tenant and server.
+    McpLogins,
 }
 
 impl ControlSpace {
     /// Every space.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 20] = [
         Self::Keys,
         Self::Submissions,
         Self::Probes,
@@ -77,6 +79,7 @@ impl ControlSpace {
         Self::Webhooks,
         Self::Schedules,
         Self::Rollouts,
+        Self::McpLogins,
     ];
 
     /// Whether nodes cache its rows. In a shared store, a write to such a space raises the control version in the same transaction.
@@ -115,6 +118,7 @@ impl ControlSpace {
             Self::Webhooks => "webhooks",
             Self::Schedules => "schedules",
             Self::Rollouts => "rollouts",
+            Self::McpLogins => "mcp_logins",
         }
     }
 }

@@ -34,6 +34,27 @@ pub struct McpServer {
     /// Whether no call depends on what the server remembers of earlier ones, so that a tenant's jobs can share a connection.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stateless: bool,
+    /// Its OAuth client, if the defaults do not suffice.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub oauth: Option<Box<McpOAuth>>,
+}
+
+/// The `oauth` key of a server. The names are those of coding assistants.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct McpOAuth {
+    /// A registered client, or the URL of a client's metadata. Without one, a login registers a client.
+    pub client_id: Option<String>,
+    /// That client's secret.
+    pub client_secret: Option<String>,
+    /// Whether the client gets tokens for itself, so that nobody logs in.
+    pub client_credentials: bool,
+    /// The scopes to ask for, separated by spaces, instead of those that the server names.
+    pub scopes: Option<String>,
+    /// The port on `localhost` to which a login returns.
+    pub callback_port: Option<u16>,
+    /// The only authorization server that is accepted.
+    pub issuer: Option<String>,
 }
 
 /// How an MCP server is reached.
@@ -63,7 +84,11 @@ impl McpServer {
             McpTransport::Stdio { program, env } => (program.argv.as_slice(), env),
             McpTransport::Http { url, headers } => (std::slice::from_ref(url), headers),
         };
-        first.iter().chain(named.values())
+        let client = self
+            .oauth
+            .iter()
+            .flat_map(|oauth| oauth.client_id.iter().chain(&oauth.client_secret));
+        first.iter().chain(named.values()).chain(client)
     }
 }
 

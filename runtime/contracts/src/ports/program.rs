@@ -70,9 +70,8 @@ pub struct Permits {
     pub cpu_seconds: u32,
     /// Whether to refuse to run it on a machine that cannot enforce all of these limits.
     pub strict: bool,
-    /// Whether it may change file permissions, owners, timestamps and extended attributes. The kernel cannot restrict this
-    /// to the program's directory, so it applies to every file of its user. If false, such calls succeed but have no
-    /// effect.
+    /// Whether it may change the permissions, owners, timestamps and extended attributes of every file of its user. If false, it
+    /// can change the first three where it may write, and other such calls fail.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub attributes: bool,
 }

@@ -63,6 +63,16 @@ pub trait Sources: Send + Sync {
         None
     }
 
+    /// Whether that directory was uploaded, so that no repository around it applies.
+    fn is_upload(&self) -> bool {
+        false
+    }
+
+    /// Whether `include` and `exclude` select a path in that directory, and it is no output of a job.
+    fn selects(&self, _path: &str, _is_directory: bool) -> bool {
+        false
+    }
+
     /// Copies the only input directory for a workspace.
     fn snapshot(&self, workspace: &WorkspaceSpec) -> Result<Vec<Blob>, SourceError> {
         let _ = workspace;

@@ -213,8 +213,10 @@ fn reach_of(run: &ToolRun) -> Option<&'static str> {
                 Some("it sends a secret from the daemon's machine")
             }
             McpTransport::Http { url, .. } => {
-                let is_public =
-                    Url::parse(url).is_ok_and(|url| url.scheme() == "https" && url.domain().is_some());
+                let is_public = Url::parse(url).is_ok_and(|url| {
+                    url.domain()
+                        .is_some_and(|name| url.scheme() == "https" || name != "localhost")
+                });
                 (!is_public).then_some("it requests a URL, which may be on a private network")
             }
         },

@@ -25,6 +25,9 @@ pub(super) const FILE_BYTES_MAX: u64 = 1024 * 1024;
 /// Maximum size of all files of skills.
 const SKILL_BYTES_MAX: usize = 16 * 1024 * 1024;
 
+/// Hidden directories in which collections group their skills.
+const SKILL_GROUPS: [&str; 3] = [".curated", ".experimental", ".system"];
+
 /// Maximum number of directory entries that are examined.
 const ENTRIES_MAX: usize = 20_000;
 
@@ -118,6 +121,24 @@ fn own_files(path: &Path, omitted: &mut Vec<Flaw>) -> Result<Files, UserError> {
         Ok((name, bytes))
     });
     files.collect()
+}
+
+/// Whether a directory has a `SKILL.md` with exactly that name, also on a file system that ignores case.
+fn has_instructions(directory: &Path) -> bool {
+    fs::read_dir(directory)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .any(|entry| entry.file_name() == "SKILL.md")
+}
+
+fn holds_skills(directory: &Path) -> bool {
+    has_instructions(directory)
+        || fs::read_dir(directory)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .any(|entry| has_instructions(&entry.path()))
 }
 
 fn is_of_skills(name: &str) -> bool {
@@ -299,7 +320,21 @@ impl<'a> Listing<'a> {
         for entry in entries {
             let own_name = entry.file_name();
             let text = own_name.to_string_lossy();
+            let is_in_skills = is_of_skills(prefix);
+            let is_instructions = is_in_skills
+                && text.eq_ignore_ascii_case("SKILL.md")
+                && !prefix
+                    .match_indices('/')
+                    .any(|(end, _)| has_instructions(&self.root.join(&prefix[..end])));
             let name = format!("{prefix}{text}");
+            if is_in_skills && text.starts_with('.') && !text.starts_with("..") && holds_skills(&entry.path())
+            {
+                if SKILL_GROUPS.contains(&&*text) && !entry.path().is_symlink() {
+                    self.add_target(&format!("{prefix}_{}", &text[1..]), Ok(entry.path()), scope, open)?;
+                } else {
+                    self.reject(&name, &"the directory is hidden: rename it");
+                }
+            }
             if is_ignored(&text) || name == MANIFEST || (scope == Scope::Search && text == "node_modules") {
                 continue;
             }
@@ -307,6 +342,11 @@ impl<'a> Listing<'a> {
                 _ if own_name.to_str().is_none() => Err(io::Error::other("the file name is not valid UTF-8")),
                 Ok(kind) if kind.is_symlink() => self.resolve(&name),
                 kind => kind.map(|_| entry.path()),
+            };
+            let name = if is_instructions {
+                format!("{prefix}SKILL.md")
+            } else {
+                name
             };
             self.add_target(&name, target, scope, open)?;
         }

@@ -1,4 +1,4 @@
-//! Wires the handlers that come before the API's authentication: the console and incoming webhooks.
+//! Wires the handlers that come before the API's authentication: the console, incoming webhooks and the resource metadata.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -7,6 +7,7 @@ use anthill_api::Front;
 use anthill_console::{Console, Provider, Settings};
 
 use super::incarnation::Ground;
+use super::resource::ResourceMetadata;
 use crate::config::ServeConfig;
 use crate::services::triggers::Incoming;
 
@@ -25,7 +26,11 @@ pub(super) fn all(ground: &Ground) -> Vec<Arc<dyn Front>> {
         vault: Arc::clone(&ground.vault),
         clock: Arc::clone(&ground.clock),
     };
-    vec![Arc::new(console), Arc::new(incoming)]
+    let metadata = ResourceMetadata {
+        serve: ground.live.clone(),
+        own_url: Arc::clone(&ground.own_url),
+    };
+    vec![Arc::new(metadata), Arc::new(console), Arc::new(incoming)]
 }
 
 /// Returns the URL at which this machine reaches a port.

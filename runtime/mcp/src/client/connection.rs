@@ -7,15 +7,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anthill_contracts::digest::Digest;
+use anthill_contracts::id::TenantId;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::{Clock as _, SystemClock};
 use anthill_contracts::ports::mcp::{ListedTool, McpServer};
 use anthill_contracts::ports::program::ProgramFiles;
 use anthill_contracts::ports::tool::{WriteOutcome, canonical_json};
 use anthill_text::redact::{Redactor, is_secret};
-use rmcp::model::PaginatedRequestParams;
 use rmcp::model::{
-    ClientCapabilities, ClientConfig, ErrorCode, Implementation, ProgressNotificationParam, ProtocolVersion,
+    ClientCapabilities, ClientConfig, ErrorCode, Implementation, PaginatedRequestParams,
+    ProgressNotificationParam, ProtocolVersion,
 };
 use rmcp::service::{
     ClientCacheConfig, ClientInitializeError, ClientLifecycleMode, ClientServiceExt as _,
@@ -28,6 +29,7 @@ use serde_json::{Value, json};
 use super::Ports;
 use super::http::{Refusal, SessionClient, cause, refusal};
 use super::launch::{Launched, blocked, launch};
+use super::oauth::Authorizer;
 use super::pipes::{Pipes, Symptom};
 
 /// The time for the handshake, unless the server may be silent for longer. It includes ten seconds for an older server that ignores the current one.
@@ -68,11 +70,19 @@ pub(super) struct Reporter {
     server: Arc<McpServer>,
     symptom: Symptom,
     redactor: Arc<Redactor>,
+    authorizer: Option<Arc<Authorizer>>,
 }
 
 impl Reporter {
     pub(super) fn redact(&self, text: &str) -> String {
-        self.redactor.text(text).into_owned()
+        let text = self.redactor.text(text);
+        let token = self
+            .authorizer
+            .as_ref()
+            .and_then(|authorizer| authorizer.last_token());
+        Redactor::new(token.as_deref().map(|token| ("TOKEN", token)))
+            .text(&text)
+            .into_owned()
     }
 
     /// Describes a failure, with the last symptom of a stdio server.
@@ -96,15 +106,37 @@ impl Reporter {
         match refusal(error) {
             Some(Refusal::Later(wait)) => WriteOutcome::Later { detail, wait },
             Some(Refusal::SessionEnded) => WriteOutcome::NotSent(detail),
-            Some(Refusal::Unauthorized) => self.unauthorized(),
+            Some(Refusal::Unauthorized(cause)) => self.unauthorized(cause.as_deref()),
             Some(Refusal::Final) => WriteOutcome::NoEffect(detail),
             None => otherwise(detail),
         }
     }
 
-    fn unauthorized(&self) -> WriteOutcome {
-        let problem = "rejected the credentials: send a valid token in `headers`, as in `Bearer ${NAME}`; OAuth is not supported";
-        blocked(&self.server, ReasonCode::SecretMissing, problem)
+    fn unauthorized(&self, cause: Option<&str>) -> WriteOutcome {
+        let cause = cause
+            .map(|cause| format!(" ({})", self.redact(cause)))
+            .unwrap_or_default();
+        let problem = match &self.authorizer {
+            None => {
+                "rejected the credentials: send a valid token in `headers`, as in `Bearer ${NAME}`".to_owned()
+            }
+            Some(authorizer) if authorizer.settings.client_credentials => {
+                format!("rejected the credentials{cause}: check its `oauth` in `.mcp.json`")
+            }
+            Some(authorizer) => {
+                let tenant = &authorizer.tenant;
+                let flag = if *tenant == TenantId::default() {
+                    String::new()
+                } else {
+                    format!(" --tenant {tenant}")
+                };
+                format!(
+                    "needs credentials{cause}: run `anthill mcp login {} BUNDLE{flag}` with this data directory, or send a token in `headers`",
+                    self.server.name
+                )
+            }
+        };
+        blocked(&self.server, ReasonCode::SecretMissing, &problem)
     }
 
     /// Describes an error of the protocol or the transport.
@@ -158,22 +190,24 @@ impl Connection {
         ports: &Ports,
         server: &McpServer,
         files: &Arc<ProgramFiles>,
+        tenant: &TenantId,
     ) -> Result<Self, WriteOutcome> {
         let lifecycle = ClientLifecycleMode::Auto {
             preferred_versions: vec![ProtocolVersion::V_2026_07_28],
             legacy_version: None,
         };
-        Self::open_with(ports, server, files, lifecycle).await
+        Self::open_with(ports, server, files, tenant, lifecycle).await
     }
 
     async fn open_with(
         ports: &Ports,
         server: &McpServer,
         files: &Arc<ProgramFiles>,
+        tenant: &TenantId,
         lifecycle: ClientLifecycleMode,
     ) -> Result<Self, WriteOutcome> {
-        let given = (ports.clone(), server.clone(), Arc::clone(files));
-        let launching = tokio::task::spawn_blocking(move || launch(&given.0, &given.1, &given.2));
+        let given = (ports.clone(), server.clone(), Arc::clone(files), tenant.clone());
+        let launching = tokio::task::spawn_blocking(move || launch(&given.0, &given.1, &given.2, &given.3));
         let (launched, secrets) = launching
             .await
             .map_err(|error| WriteOutcome::NotSent(error.to_string()))??;
@@ -183,6 +217,7 @@ impl Connection {
         let reporter = Reporter {
             server: Arc::new(server.clone()),
             symptom: Symptom::default(),
+            authorizer: launched.authorizer(),
             redactor: Arc::new(Redactor::new(secrets.clone())),
         };
         let handler = Handler {
@@ -200,9 +235,13 @@ impl Connection {
                     let pipes = Pipes::new(process, reporter.symptom.clone(), move |line| own.redact(line));
                     handler.serve_with_lifecycle(pipes, lifecycle).await
                 }
-                Launched::Endpoint(client, config) => {
+                Launched::Endpoint(client, config, authorizer) => {
                     let has_session = Arc::clone(&has_session);
-                    let client = SessionClient { client, has_session };
+                    let client = SessionClient {
+                        client,
+                        has_session,
+                        authorizer,
+                    };
                     let transport = StreamableHttpClientTransport::with_client(client, *config);
                     handler.serve_with_lifecycle(transport, lifecycle).await
                 }
@@ -210,9 +249,9 @@ impl Connection {
         };
         let service = match tokio::time::timeout(limit, Box::pin(handshake)).await {
             Ok(Ok(service)) => service,
-            Ok(Err(error)) if error.is_authorization_required() => return Err(reporter.unauthorized()),
+
             Ok(Err(error)) if is_first && let Some(other) = other_handshake(&error) => {
-                return Box::pin(Self::open_with(ports, server, files, other)).await;
+                return Box::pin(Self::open_with(ports, server, files, tenant, other)).await;
             }
             Ok(Err(error)) => return Err(reporter.outcome("is unavailable", &error, WriteOutcome::NotSent)),
             Err(_) => {

@@ -1,4 +1,4 @@
-//! The HTTP transport: whether its server has a session, and what its statuses say about a call.
+//! The HTTP transport: its tokens, whether its server has a session, and what its statuses say about a call.
 
 use std::collections::HashMap;
 use std::error::Error;
@@ -8,17 +8,23 @@ use std::time::Duration;
 
 use anthill_contracts::ports::clock::{Clock as _, SystemClock};
 use anthill_text::retry_after;
-use futures::stream::BoxStream;
+use futures::stream::{BoxStream, StreamExt as _, TryStreamExt as _};
 use reqwest::header::{HeaderName, HeaderValue};
 use reqwest::redirect::Policy;
 use rmcp::ServiceError;
-use rmcp::model::ClientJsonRpcMessage;
+use rmcp::model::{ClientJsonRpcMessage, RequestId, ServerJsonRpcMessage};
 use rmcp::service::ClientInitializeError;
+use rmcp::transport::auth::AuthError;
 use rmcp::transport::streamable_http_client::{
     SseError, StreamableHttpClient, StreamableHttpError, StreamableHttpPostResponse,
     StreamableHttpResponseLimits,
 };
+use serde_json::json;
 use sse_stream::Sse;
+
+use super::oauth::Authorizer;
+use super::responses;
+use super::revision::for_revision;
 
 type HttpError = StreamableHttpError<reqwest::Error>;
 type Headers = HashMap<HeaderName, HeaderValue>;
@@ -29,7 +35,8 @@ pub(super) enum Refusal {
     /// The server asks for another try, maybe after this wait.
     Later(Option<Duration>),
     SessionEnded,
-    Unauthorized,
+    /// With the reason why no token could be had, if that is known.
+    Unauthorized(Option<String>),
     Final,
 }
 
@@ -55,7 +62,11 @@ pub(super) fn redirects() -> Policy {
 pub(super) fn refusal(error: &(dyn Error + 'static)) -> Option<Refusal> {
     match innermost(error).downcast_ref::<HttpError>()? {
         HttpError::SessionExpired => Some(Refusal::SessionEnded),
-        HttpError::AuthRequired(_) => Some(Refusal::Unauthorized),
+        HttpError::AuthRequired(_) | HttpError::Auth(AuthError::AuthorizationRequired) => {
+            Some(Refusal::Unauthorized(None))
+        }
+        HttpError::Auth(error) if is_outage(error) => Some(Refusal::Later(None)),
+        HttpError::Auth(error) => Some(Refusal::Unauthorized(Some(cause(error)))),
         HttpError::InsufficientScope(_) => Some(Refusal::Final),
         HttpError::HttpStatus(error) => {
             let header = |name: &str| error.retry_after.as_deref().filter(|_| name == "retry-after");
@@ -65,7 +76,7 @@ pub(super) fn refusal(error: &(dyn Error + 'static)) -> Option<Refusal> {
         // rmcp reports other statuses only as text.
         HttpError::UnexpectedServerResponse(text) => {
             match text.strip_prefix("HTTP ")?.get(..3)?.parse().ok()? {
-                401 => Some(Refusal::Unauthorized),
+                401 => Some(Refusal::Unauthorized(None)),
                 425 => Some(Refusal::Later(None)),
                 400..=407 | 409..=499 => Some(Refusal::Final),
                 _ => None,
@@ -78,12 +89,67 @@ pub(super) fn refusal(error: &(dyn Error + 'static)) -> Option<Refusal> {
 /// Returns the cause of an error. Those of rmcp's transports hide theirs behind the names of types.
 pub(super) fn cause(error: &(dyn Error + 'static)) -> String {
     let error = innermost(error);
-    match error.downcast_ref::<HttpError>() {
-        Some(HttpError::Client(error)) => {
-            let chain = std::iter::successors(Some(error as &dyn Error), |error| (*error).source());
-            chain.last().map(ToString::to_string).unwrap_or_default()
+    let error: &dyn Error = match error.downcast_ref::<HttpError>() {
+        Some(HttpError::Client(error)) => error,
+        _ => error,
+    };
+    std::iter::successors(Some(error), |error| (*error).source())
+        .last()
+        .unwrap_or(error)
+        .to_string()
+}
+
+/// Whether another try may get a token. rmcp has the authorization server's own error codes only as text.
+fn is_outage(error: &AuthError) -> bool {
+    match error {
+        AuthError::TokenRefreshFailed(text) | AuthError::ClientCredentialsError(text) => {
+            !["invalid_", "unauthorized", "unsupported_", "denied"]
+                .iter()
+                .any(|code| text.contains(code))
         }
-        _ => error.to_string(),
+        AuthError::DiscoveryRequestFailed { .. }
+        | AuthError::AuthorizationServersUnavailable { .. }
+        | AuthError::CredentialStoreError(_) => true,
+        _ => false,
+    }
+}
+
+/// Makes an imperfect response end its request.
+fn answering(
+    response: StreamableHttpPostResponse,
+    id: RequestId,
+    has_session: bool,
+) -> StreamableHttpPostResponse {
+    use StreamableHttpPostResponse::{Accepted, Json, Sse};
+
+    let pending = [id.clone()];
+    let read = move |text: &str| {
+        responses::whole(text, &pending).or_else(|| responses::salvaged(text, &pending).pop())
+    };
+    match response {
+        // In a session, the response may still come on the server's own stream.
+        Accepted if !has_session => Json(responses::invalid(&id, "it has no body"), None),
+        Json(ServerJsonRpcMessage::Error(error), session) => {
+            Json(ServerJsonRpcMessage::error(error.error, Some(id)), session)
+        }
+        Json(message, session) if responses::answered(&message) != Some(&id) => {
+            let message =
+                read(&json!(message).to_string()).filter(|message| responses::answered(message).is_some());
+            Json(
+                message.unwrap_or_else(|| responses::invalid(&id, "it does not answer the request")),
+                session,
+            )
+        }
+        Sse(events, session) => {
+            let events = events.map_ok(move |mut event| {
+                event.data = event
+                    .data
+                    .map(|text| read(&text).map_or(text, |message| json!(message).to_string()));
+                event
+            });
+            Sse(events.boxed(), session)
+        }
+        other => other,
     }
 }
 
@@ -96,11 +162,21 @@ fn innermost<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) 
     }
 }
 
-/// A client that notes whether its requests name a session, which rmcp does not reveal.
+/// A client that adds OAuth tokens, and notes whether its requests name a session, which rmcp does not reveal.
 #[derive(Clone)]
 pub(super) struct SessionClient {
     pub(super) client: reqwest::Client,
     pub(super) has_session: Arc<AtomicBool>,
+    pub(super) authorizer: Option<Arc<Authorizer>>,
+}
+
+impl SessionClient {
+    async fn token(&self, given: Option<String>) -> Result<Option<String>, AuthError> {
+        match &self.authorizer {
+            Some(authorizer) => authorizer.token().await,
+            None => Ok(given),
+        }
+    }
 }
 
 impl StreamableHttpClient for SessionClient {
@@ -129,9 +205,56 @@ impl StreamableHttpClient for SessionClient {
         limits: StreamableHttpResponseLimits,
     ) -> Result<StreamableHttpPostResponse, HttpError> {
         self.has_session.fetch_or(session.is_some(), Ordering::Relaxed);
-        self.client
-            .post_message_with_response_limits(uri, message, session, token, headers, limits)
-            .await
+        let message = for_revision(message);
+        let post = |token| {
+            self.client.post_message_with_response_limits(
+                Arc::clone(&uri),
+                message.clone(),
+                session.clone(),
+                token,
+                headers.clone(),
+                limits,
+            )
+        };
+        let mut token = self.token(token).await?;
+        let mut response = post(token.clone()).await;
+        let rejection = response
+            .as_ref()
+            .err()
+            .filter(|error| matches!(refusal(*error), Some(Refusal::Unauthorized(_))));
+        if let Some((authorizer, error)) = self.authorizer.as_ref().zip(rejection) {
+            let challenge = match error {
+                HttpError::AuthRequired(error) => Some(&*error.www_authenticate_header),
+                _ => None,
+            };
+            token = authorizer.token_except(token.as_deref(), challenge).await?;
+            if token.is_some() {
+                response = post(token.clone()).await;
+            }
+        }
+        if let (Some(authorizer), Some(_), Some(HttpError::InsufficientScope(error))) =
+            (&self.authorizer, token, response.as_ref().err())
+            && (error.required_scope.is_some()
+                || error.www_authenticate_header.contains("insufficient_scope"))
+        {
+            authorizer
+                .demand(error.required_scope.as_deref().unwrap_or_default())
+                .await?;
+            let required_scope = error
+                .required_scope
+                .as_ref()
+                .unwrap_or(&error.www_authenticate_header)
+                .clone();
+            return Err(AuthError::InsufficientScope {
+                required_scope,
+                upgrade_url: None,
+            }
+            .into());
+        }
+        match message {
+            ClientJsonRpcMessage::Request(request) => Ok(answering(response?, request.id, session.is_some())),
+            _ => response,
+        }
     }
 
     async fn delete_session(
@@ -141,6 +264,7 @@ impl StreamableHttpClient for SessionClient {
         token: Option<String>,
         headers: Headers,
     ) -> Result<(), HttpError> {
+        let token = self.token(token).await?;
         self.client.delete_session(uri, session, token, headers).await
     }
 
@@ -152,6 +276,7 @@ impl StreamableHttpClient for SessionClient {
         token: Option<String>,
         headers: Headers,
     ) -> Result<Events, HttpError> {
+        let token = self.token(token).await?;
         self.client.get_stream(uri, session, last, token, headers).await
     }
 
@@ -164,6 +289,7 @@ impl StreamableHttpClient for SessionClient {
         headers: Headers,
         bytes_max: usize,
     ) -> Result<Events, HttpError> {
+        let token = self.token(token).await?;
         self.client
             .get_stream_with_max_sse_event_size(uri, session, last, token, headers, bytes_max)
             .await

@@ -1,20 +1,23 @@
 //! Turns the definition of a server into a process or an endpoint, with its variables expanded.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
 use anthill_contracts::fault::AgentFailure;
+use anthill_contracts::id::TenantId;
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::ports::mcp::{McpServer, McpTransport};
+use anthill_contracts::ports::mcp::{McpOAuth, McpServer, McpTransport};
 use anthill_contracts::ports::program::{Process, ProgramFiles};
 use anthill_contracts::ports::tool::WriteOutcome;
 use anthill_contracts::secret::SecretRef;
-use anthill_text::network::NetworkRules;
 use anthill_text::redact::is_secret;
 use anthill_text::variables;
 use reqwest::Url;
-use reqwest::header::{HeaderName, HeaderValue};
+use reqwest::header::{AUTHORIZATION, HeaderName, HeaderValue};
 use rmcp::transport::streamable_http_client::StreamableHttpClientTransportConfig;
 
+use super::address::endpoint;
+use super::oauth::Authorizer;
 use super::{Package, Ports};
 
 /// Most requests in flight to one HTTP server.
@@ -26,7 +29,20 @@ const RESPONSE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// A server that is ready for the handshake.
 pub(super) enum Launched {
     Process(Box<dyn Process>),
-    Endpoint(reqwest::Client, Box<StreamableHttpClientTransportConfig>),
+    Endpoint(
+        reqwest::Client,
+        Box<StreamableHttpClientTransportConfig>,
+        Option<Arc<Authorizer>>,
+    ),
+}
+
+impl Launched {
+    pub(super) fn authorizer(&self) -> Option<Arc<Authorizer>> {
+        match self {
+            Self::Process(_) => None,
+            Self::Endpoint(.., authorizer) => authorizer.clone(),
+        }
+    }
 }
 
 /// Expands variables, and remembers their values as secrets.
@@ -83,6 +99,14 @@ impl<'a> Expander<'a> {
         Ok(values)
     }
 
+    fn oauth(&mut self) -> Result<McpOAuth, WriteOutcome> {
+        let mut oauth = self.server.oauth.as_deref().cloned().unwrap_or_default();
+        for text in oauth.client_id.iter_mut().chain(&mut oauth.client_secret) {
+            *text = self.text(text)?;
+        }
+        Ok(oauth)
+    }
+
     fn package(&self, argv: &[String]) -> Result<Option<Package>, WriteOutcome> {
         let package = Package::of(argv, &self.ports.packages);
         package.map_err(|problem| blocked(self.server, ReasonCode::ProgramFailed, &problem))
@@ -109,71 +133,72 @@ pub(super) fn launch(
     ports: &Ports,
     server: &McpServer,
     files: &ProgramFiles,
+    tenant: &TenantId,
 ) -> Result<(Launched, Vec<(String, String)>), WriteOutcome> {
     let mut expander = Expander::new(ports, server);
     let unusable = |problem: String| blocked(server, ReasonCode::ProgramFailed, &problem);
-    let launched = match &server.transport {
-        McpTransport::Stdio { program, env } => {
-            let mut program = program.clone();
-            program.argv = expander.list(&program.argv)?;
-            if let Some(package) = expander.package(&program.argv)? {
-                program.argv = package.command().map_err(unusable)?;
-                program.may.read.push(package.folder);
+    let launched =
+        match &server.transport {
+            McpTransport::Stdio { program, env } => {
+                let mut program = program.clone();
+                program.argv = expander.list(&program.argv)?;
+                if let Some(package) = expander.package(&program.argv)? {
+                    program.argv = package.command().map_err(unusable)?;
+                    program.may.read.push(package.folder);
+                }
+                let variables = expander
+                    .map(env)?
+                    .into_iter()
+                    .map(|(name, value)| (name.into(), value));
+                let started = ports.programs.start(&program, files, &variables.collect());
+                Launched::Process(started.map_err(|failure| {
+                    let problem = format!(
+                        "failed: {}. A change to `.mcp.json` applies only to new jobs",
+                        failure.detail
+                    );
+                    blocked(server, failure.reason, &problem)
+                })?)
             }
-            let variables = expander
-                .map(env)?
-                .into_iter()
-                .map(|(name, value)| (name.into(), value));
-            let started = ports.programs.start(&program, files, &variables.collect());
-            Launched::Process(started.map_err(|failure| {
-                let problem = format!(
-                    "failed: {}. A change to `.mcp.json` applies only to new jobs",
-                    failure.detail
-                );
-                blocked(server, failure.reason, &problem)
-            })?)
-        }
-        McpTransport::Http { url, headers } => {
-            let url = endpoint(&expander.text(url)?, &ports.network).map_err(unusable)?;
-            let mut sent = HashMap::new();
-            for (name, value) in expander.map(headers)? {
-                let header = HeaderName::try_from(&name)
-                    .ok()
-                    .zip(HeaderValue::try_from(value).ok());
-                let invalid = || {
-                    unusable(format!(
-                        "has an invalid header `{name}`: expected one line of text"
-                    ))
-                };
-                let (name, mut value) = header.ok_or_else(invalid)?;
-                value.set_sensitive(true);
-                sent.insert(name, value);
+            McpTransport::Http { url, headers } => {
+                let written = expander.text(url)?;
+                let url = endpoint(&written, &ports.network).map_err(unusable)?;
+                let mut sent = HashMap::new();
+                for (name, value) in expander.map(headers)? {
+                    let header = HeaderName::try_from(&name)
+                        .ok()
+                        .zip(HeaderValue::try_from(value).ok());
+                    let invalid = || {
+                        unusable(format!(
+                            "has an invalid header `{name}`: expected one line of text"
+                        ))
+                    };
+                    let (name, mut value) = header.ok_or_else(invalid)?;
+                    value.set_sensitive(true);
+                    sent.insert(name, value);
+                }
+                let authorizer =
+                    match Url::parse(&written) {
+                        Ok(resource) if !sent.contains_key(&AUTHORIZATION) => Some(Arc::new(
+                            Authorizer::new(ports, tenant, resource, expander.oauth()?),
+                        )),
+                        _ => None,
+                    };
+                let config = StreamableHttpClientTransportConfig::with_uri(url.as_str())
+                    .custom_headers(sent)
+                    .max_concurrent_requests(REQUESTS_MAX)
+                    .max_json_response_size(RESPONSE_BYTES_MAX)
+                    .max_sse_event_size(RESPONSE_BYTES_MAX)
+                    // It would send a call again.
+                    .reinit_on_expired_session(false);
+                Launched::Endpoint(
+                    (ports.http)(&ports.network, Some(super::http::redirects()))
+                        .map_err(|why| unusable(format!("cannot be reached: {why}")))?,
+                    Box::new(config),
+                    authorizer,
+                )
             }
-            let config = StreamableHttpClientTransportConfig::with_uri(url.as_str())
-                .custom_headers(sent)
-                .max_concurrent_requests(REQUESTS_MAX)
-                .max_json_response_size(RESPONSE_BYTES_MAX)
-                .max_sse_event_size(RESPONSE_BYTES_MAX)
-                // It would send a call again.
-                .reinit_on_expired_session(false);
-            Launched::Endpoint(
-                (ports.http)(&ports.network, Some(super::http::redirects()))
-                    .map_err(|why| unusable(format!("cannot be reached: {why}")))?,
-                Box::new(config),
-            )
-        }
-    };
+        };
     Ok((launched, expander.secrets))
-}
-
-/// Checks a URL by the rules of HTTP tools. `localhost` counts as the loopback address written out.
-fn endpoint(text: &str, rules: &NetworkRules) -> Result<Url, String> {
-    let mut url = Url::parse(text).map_err(|error| format!("has an invalid `url`: {error}"))?;
-    if url.scheme() == "http" && url.host_str() == Some("localhost") {
-        let _ = url.set_host(Some("127.0.0.1"));
-    }
-    let refusal = rules.refusal_of_endpoint(&url);
-    refusal.map_or(Ok(url), |refusal| Err(format!("cannot be used: {refusal}")))
 }
 
 /// Returns the outcome for a problem that a person has to fix.
@@ -184,6 +209,3 @@ pub(super) fn blocked(server: &McpServer, reason: ReasonCode, problem: &str) -> 
         concerns_job: true,
     })
 }
-
-#[cfg(test)]
-mod tests;

@@ -1,15 +1,27 @@
 //! The stdio transport over a program in the sandbox.
 
 use std::io;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use anthill_contracts::ports::program::{Heard, Process, Told};
 use rmcp::RoleClient;
-use rmcp::model::{ClientJsonRpcMessage, ServerJsonRpcMessage};
+use rmcp::model::{ClientJsonRpcMessage, RequestId, ServerJsonRpcMessage};
 use rmcp::transport::Transport;
-use serde_json::{Map, Value};
+use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::responses;
+use super::revision::for_revision;
+
+/// How long other output waits before it is searched for responses. It may be a log of one that follows.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// Most bytes of such output that are kept.
+const UNREAD_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// Most messages of a server that wait to be handled.
 const QUEUE_MAX: usize = 16;
@@ -36,7 +48,7 @@ impl Symptom {
 
 /// The client's end of a server's standard streams. Dropping it kills the server.
 pub(super) struct Pipes {
-    outgoing: mpsc::Sender<Vec<u8>>,
+    outgoing: mpsc::Sender<ClientJsonRpcMessage>,
     incoming: mpsc::Receiver<ServerJsonRpcMessage>,
     _pumps: JoinSet<()>,
 }
@@ -67,14 +79,10 @@ impl Transport<RoleClient> for Pipes {
         &mut self,
         message: ClientJsonRpcMessage,
     ) -> impl Future<Output = io::Result<()>> + Send + 'static {
-        let sent = serde_json::to_vec(&message)
-            .map_err(io::Error::from)
-            .and_then(|mut line| {
-                line.push(b'\n');
-                self.outgoing
-                    .try_send(line)
-                    .map_err(|_| io::ErrorKind::BrokenPipe.into())
-            });
+        let sent = self
+            .outgoing
+            .try_send(for_revision(message))
+            .map_err(|_| io::ErrorKind::BrokenPipe.into());
         std::future::ready(sent)
     }
 
@@ -90,70 +98,90 @@ impl Transport<RoleClient> for Pipes {
 /// Moves lines in both directions until either side ends.
 async fn pump(
     mut process: Box<dyn Process>,
-    (mut to_send, received): (mpsc::Receiver<Vec<u8>>, mpsc::Sender<ServerJsonRpcMessage>),
+    (mut to_send, received): (
+        mpsc::Receiver<ClientJsonRpcMessage>,
+        mpsc::Sender<ServerJsonRpcMessage>,
+    ),
     symptom: Symptom,
     redact: impl Fn(&str) -> String,
 ) {
     let mut told = Told::default();
+    let mut pending: Vec<RequestId> = Vec::new();
+    let mut newest = None;
+    // The lines that were no message, and have not been searched yet.
+    let mut unread = String::new();
+    let mut pause = pin!(sleep(PAUSE));
+    // Some servers answer a notification with an error that names no request.
+    let mut has_notified = false;
     loop {
         let heard = tokio::select! {
-            line = to_send.recv() => {
-                let Some(line) = line else { return };
-                told.bytes = line;
+            message = to_send.recv() => {
+                let Some(message) = message else { return };
+                match &message {
+                    ClientJsonRpcMessage::Request(request) => { newest = newest.max(json!(request.id).as_i64()); pending.push(request.id.clone()); }
+                    other => {
+                        has_notified = true;
+                        pending.retain(|id| json!(other)["params"]["requestId"] != json!(id));
+                    }
+                }
+                told.bytes = serde_json::to_vec(&message).unwrap_or_default();
+                told.bytes.push(b'\n');
                 process.reset_output_count();
                 continue;
             }
-            heard = process.exchange(std::mem::take(&mut told)) => heard,
+            () = &mut pause, if !unread.is_empty() => None,
+            heard = process.exchange(std::mem::take(&mut told)) => Some(heard),
         };
-        let line = match heard {
-            Heard::Line(line) => line,
-            Heard::TooMuch(bytes) => {
+        let messages = match heard {
+            None => responses::salvaged(&std::mem::take(&mut unread), &pending),
+            Some(Heard::TooMuch(bytes)) => {
                 return symptom.set(format!("it was killed for printing more than {bytes} bytes"));
             }
-            Heard::Ended(exit) => return symptom.set(format!("it ended with {}", exit.words())),
+            Some(Heard::Ended(exit)) => {
+                for message in responses::salvaged(&unread, &pending) {
+                    let _ = received.send(message).await;
+                }
+                return symptom.set(format!("it ended with {}", exit.words()));
+            }
+            Some(Heard::Line(line)) => {
+                let line = String::from_utf8_lossy(&line);
+                let line = line.trim_start_matches('\u{feff}').trim();
+                let message = responses::whole(line, &pending);
+                let other = message
+                    .is_none()
+                    .then(|| serde_json::from_str(line).ok())
+                    .flatten();
+                let id = other.as_ref().and_then(responses::answered);
+                if !has_notified && json!(id).as_i64() > newest {
+                    return symptom.set(format!(
+                        "it sent an invalid response: no request has the ID {}",
+                        json!(id)
+                    ));
+                }
+                let is_unasked = id.is_some() || other.is_some() && has_notified;
+                // Many servers print a banner or a log on their output, which harms no call.
+                if message.is_none() && !line.is_empty() && !is_unasked {
+                    let noise: String = redact(line).chars().take(NOISE_CHARS_MAX).collect();
+                    symptom.set(format!("it printed a line that is no MCP message: {noise}"));
+                    if unread.is_empty() || line.ends_with('{') {
+                        pause.set(sleep(PAUSE));
+                    }
+                    unread.extend([line, "\n"]);
+                }
+                message.into_iter().collect()
+            }
         };
-        // Many servers print a banner or a log on their output, which harms no call.
-        let line = String::from_utf8_lossy(&line);
-        let line = line.trim_start_matches('\u{feff}').trim();
-        if let Some(message) = serde_json::from_str(line).ok().or_else(|| repaired(line)) {
+        for message in messages {
+            if let Some(answered) = responses::answered(&message) {
+                pending.retain(|id| id != answered);
+                has_notified = false;
+            }
             if received.send(message).await.is_err() {
                 return;
             }
-        } else if !line.is_empty() {
-            let noise: String = redact(line).chars().take(NOISE_CHARS_MAX).collect();
-            // Its call would otherwise wait for the timeout.
-            if is_meant_as_response(line) {
-                return symptom.set(format!("it sent an invalid response: {noise}"));
-            }
-            symptom.set(format!("it printed a line that is no MCP message: {noise}"));
+        }
+        if pending.is_empty() || unread.len() > UNREAD_BYTES_MAX {
+            unread.clear();
         }
     }
-}
-
-/// Reads a response that lacks its version, or has a null beside its result or error.
-fn repaired(line: &str) -> Option<ServerJsonRpcMessage> {
-    let mut fields: Map<String, Value> = serde_json::from_str(line).ok()?;
-    fields.retain(|_, value| !value.is_null());
-    fields.insert("jsonrpc".to_owned(), "2.0".into());
-    // A line of a log may have such keys too.
-    let has = |part: &str, key: &str| fields.get(part).is_some_and(|part| !part[key].is_null());
-    let is_response = has("error", "code")
-        || ["content", "tools", "capabilities"]
-            .iter()
-            .any(|key| has("result", key));
-    (is_response && fields.len() == 3 && fields.contains_key("id"))
-        .then(|| serde_json::from_value(fields.into()).ok())?
-}
-
-fn is_meant_as_response(line: &str) -> bool {
-    let starts = ["\"jsonrpc\"", "\"id\"", "\"result\"", "\"error\""];
-    let is_message = line
-        .strip_prefix('{')
-        .is_some_and(|rest| starts.iter().any(|key| rest.trim_start().starts_with(key)));
-    let [has_version, has_id, has_result, has_error] = starts.map(|key| line.contains(key));
-    let is_unasked = || {
-        serde_json::from_str::<Value>(line)
-            .is_ok_and(|message| message["id"].is_null() || !message["method"].is_null())
-    };
-    is_message && has_version && has_id && (has_result || has_error) && !is_unasked()
 }

@@ -4,14 +4,22 @@ use std::fmt::Display;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use anthill_text::page_url;
+use anthill_text::network::NetworkRules;
+use hyper::service::Service as _;
 use hyper::{Method, StatusCode, Uri};
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::proxy::Tunnel;
+use hyper_util::client::proxy::matcher::Matcher;
+use hyper_util::service::TowerToHyperService;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 use url::{Host, Url};
 
 /// The longest wait for one address before the next one is tried.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The longest wait for the check of a name that the company's proxy resolves.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// An error response of the proxy itself.
 #[derive(Debug, PartialEq, Eq)]
@@ -37,7 +45,12 @@ impl Refusal {
 }
 
 /// Returns the origin of a request if the list allows it. A tunnel counts as `https`.
-pub(super) fn allowed(method: &Method, uri: &Uri, hosts: &[String]) -> Result<Url, Refusal> {
+pub(super) fn allowed(
+    method: &Method,
+    uri: &Uri,
+    hosts: &[String],
+    rules: &NetworkRules,
+) -> Result<Url, Refusal> {
     let scheme = match (method == Method::CONNECT, uri.scheme_str()) {
         (true, None) => Some("https"),
         (false, Some("http")) => Some("http"),
@@ -54,11 +67,11 @@ pub(super) fn allowed(method: &Method, uri: &Uri, hosts: &[String]) -> Result<Ur
         message: "invalid proxy request: expected `CONNECT HOST:PORT` or an absolute `http` URL, without credentials"
             .to_owned(),
     })?;
-    if page_url::refusal(&url, hosts).is_none() {
+    if rules.refusal(&url, hosts).is_none() {
         return Ok(url);
     }
     Err(Refusal::forbidden(match (url.scheme(), url.domain()) {
-        ("http", Some(name)) => format!(
+        ("http", Some(name)) if !rules.lists(name) => format!(
             "plain HTTP to `{name}` is not allowed: use `https`, or add its IP address and port to `may.network` and use those"
         ),
         _ => format!("host not allowed: add `{}` to `may.network`", entry(&url)),
@@ -66,15 +79,35 @@ pub(super) fn allowed(method: &Method, uri: &Uri, hosts: &[String]) -> Result<Ur
 }
 
 /// Connects to an allowed origin. A name is resolved once, so that the checked addresses are the ones that are used.
-pub(super) async fn connect(url: &Url) -> Result<TcpStream, Refusal> {
+pub(super) async fn connect(url: &Url, rules: &NetworkRules) -> Result<TcpStream, Refusal> {
     let port = url.port_or_known_default().unwrap_or_default();
+    if let Some(proxy) = rules.proxy.as_ref().filter(|_| !rules.is_direct(url)) {
+        // Behind a proxy, public names often do not resolve.
+        if let Some(name) = url.domain()
+            && let Ok(Ok(found)) = timeout(LOOKUP_TIMEOUT, lookup_host((name, port))).await
+        {
+            for address in found {
+                public(name, [address].into_iter(), rules)?;
+            }
+        }
+        let proxy = proxy
+            .as_ref()
+            .map_err(|problem| Refusal::unreachable(url, problem))?;
+        return through(proxy, url)
+            .await
+            .map_err(|error| Refusal::unreachable(url, &format!("`network.proxy`: {error}")));
+    }
     let addresses = match url.host() {
         Some(Host::Ipv4(address)) => vec![(address, port).into()],
         Some(Host::Ipv6(address)) => vec![(address, port).into()],
         _ => {
             let name = url.domain().unwrap_or_default();
             let found = lookup_host((name, port)).await;
-            public(name, found.map_err(|error| Refusal::unreachable(url, &error))?)?
+            public(
+                name,
+                found.map_err(|error| Refusal::unreachable(url, &error))?,
+                rules,
+            )?
         }
     };
     let mut cause = String::new();
@@ -88,15 +121,32 @@ pub(super) async fn connect(url: &Url) -> Result<TcpStream, Refusal> {
     Err(Refusal::unreachable(url, &cause))
 }
 
-/// Keeps the public addresses of a name.
+/// Opens a tunnel through the company's proxy.
+async fn through(proxy: &Url, url: &Url) -> Result<TcpStream, Box<dyn std::error::Error + Send + Sync>> {
+    let port = url.port_or_known_default().unwrap_or_default();
+    let target: Uri = format!("https://{}:{port}", url.host_str().unwrap_or_default()).parse()?;
+    let proxy = Matcher::builder()
+        .all(proxy.as_str())
+        .build()
+        .intercept(&target)
+        .ok_or("invalid URL")?;
+    let mut tunnel = Tunnel::new(proxy.uri().clone(), HttpConnector::new());
+    if let Some(credentials) = proxy.basic_auth() {
+        tunnel = tunnel.with_auth(credentials.clone());
+    }
+    Ok(TowerToHyperService::new(tunnel).call(target).await?.into_inner())
+}
+
+/// Keeps the addresses of a name that are public, or that the operator allows.
 pub(super) fn public(
     name: &str,
     found: impl Iterator<Item = SocketAddr>,
+    rules: &NetworkRules,
 ) -> Result<Vec<SocketAddr>, Refusal> {
-    let public: Vec<SocketAddr> = found.filter(|found| page_url::is_public(found.ip())).collect();
+    let public: Vec<SocketAddr> = found.filter(|found| rules.admits(name, found.ip())).collect();
     if public.is_empty() {
         return Err(Refusal::forbidden(format!(
-            "`{name}` resolves to a loopback or private address: add the address itself to `may.network`, and use it in the URL"
+            "`{name}` resolves to a loopback or private address: add the address itself to `may.network`, and use it in the URL, or list the name in `network.private`"
         )));
     }
     Ok(public)

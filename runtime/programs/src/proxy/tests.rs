@@ -12,7 +12,11 @@ async fn proxied() -> (Proxy, SocketAddr, TcpListener) {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address");
     let hosts = [server.local_addr().expect("an address").to_string()];
-    (Proxy::start(listener, &hosts).expect("a proxy"), address, server)
+    (
+        Proxy::start(listener, &hosts, &NetworkRules::default()).expect("a proxy"),
+        address,
+        server,
+    )
 }
 
 async fn sending(proxy: SocketAddr, text: &str) -> TcpStream {
@@ -70,6 +74,7 @@ fn targets_are_matched_like_those_of_http_tools() {
             &method.parse().expect("a method"),
             &uri.parse().expect("a URI"),
             &hosts,
+            &NetworkRules::default(),
         );
         let found = allowed.map_or_else(|no| (no.status.as_u16(), no.message), |_| (200, String::new()));
         assert!(
@@ -83,8 +88,12 @@ fn targets_are_matched_like_those_of_http_tools() {
 fn only_the_public_addresses_of_a_name_are_used() {
     let found = ["10.0.0.1:443", "93.184.216.34:443", "[::ffff:127.0.0.1]:443"];
     let found: [SocketAddr; 3] = found.map(|address| address.parse().expect("an address"));
-    assert_eq!(target::public("a", found.into_iter()), Ok(vec![found[1]]));
-    let refusal = target::public("a", [found[0], found[2]].into_iter()).expect_err("none is public");
+    assert_eq!(
+        target::public("a", found.into_iter(), &NetworkRules::default()),
+        Ok(vec![found[1]])
+    );
+    let refusal = target::public("a", [found[0], found[2]].into_iter(), &NetworkRules::default())
+        .expect_err("none is public");
     assert_eq!(refusal.status, 403);
 }
 
@@ -223,4 +232,37 @@ async fn chunked_bodies_are_forwarded() {
             .await
             .contains("4\r\nbody")
     );
+}
+
+#[tokio::test]
+async fn a_listed_host_is_reached_under_the_rules_of_the_operator() {
+    let server = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let port = server.local_addr().expect("its address").port();
+    let url = Url::parse(&format!("https://localhost:{port}")).expect("a URL");
+    let mut rules = NetworkRules::default();
+    rules.proxy = Some(Ok(format!("http://me:word@127.0.0.1:{port}")
+        .parse()
+        .expect("a URL")));
+    assert!(
+        target::connect(&url, &rules)
+            .await
+            .is_err_and(|refusal| refusal.status == 403)
+    );
+    for range in ["127.0.0.0/8", "::1"] {
+        rules.allow(range).expect("a range");
+    }
+    let proxying = async {
+        let (mut stream, _) = server.accept().await.expect("a connection");
+        let mut head = Vec::new();
+        stream.read_buf(&mut head).await.expect("a request");
+        stream
+            .write_all(b"HTTP/1.1 200 OK\r\n\r\n")
+            .await
+            .expect("a response");
+        (head, stream)
+    };
+    let (connected, (head, _)) = future::join(target::connect(&url, &rules), proxying).await;
+    assert!(connected.is_ok() && head.starts_with(b"CONNECT localhost:"));
+    rules.allow("localhost").expect("a name");
+    assert!(target::connect(&url, &rules).await.is_ok());
 }

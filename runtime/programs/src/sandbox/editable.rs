@@ -24,6 +24,8 @@ pub(super) struct Sources {
     pub(super) read: Vec<PathBuf>,
     /// The directories that it searches for them.
     pub(super) listed: Vec<PathBuf>,
+    /// The directories that would have the same effect in `PYTHONPATH`.
+    pub(super) roots: Vec<PathBuf>,
     steps: usize,
 }
 
@@ -64,10 +66,12 @@ impl Sources {
     fn add_target(&mut self, target: PathBuf) {
         let before = self.read.len();
         if is_module(&target) || is_package(&target) {
+            self.roots.extend(target.parent().map(Path::to_owned));
             return self.read.push(target);
         }
         self.search(&target, DEPTH_MAX);
         if self.read.len() > before {
+            self.roots.push(target.clone());
             self.listed.push(target);
         }
     }

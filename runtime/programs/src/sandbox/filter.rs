@@ -1,13 +1,15 @@
-//! The seccomp filters of programs: system calls that are denied, ignored, or reported as unknown.
+//! The seccomp filters of programs: system calls that are denied, intercepted, or reported as unknown.
 
 use std::collections::BTreeMap;
 use std::io;
+use std::os::fd::OwnedFd;
 
 use anthill_contracts::ports::program::Permits;
 use landlock::ABI;
 use seccompiler::{
     BpfProgram, SeccompAction, SeccompCmpArgLen, SeccompCmpOp, SeccompCondition, SeccompFilter, SeccompRule,
 };
+use seccompy::FilterWithListenerFlags;
 
 use super::starter::Starter;
 
@@ -79,39 +81,33 @@ const DENIED_HERE: [libc::c_long; 1] = [294];
 /// as memory of no process; programs fall back to files.
 const UNKNOWN: [libc::c_long; 3] = [libc::SYS_clone3, libc::SYS_memfd_create, libc::SYS_memfd_secret];
 
-/// System calls that change permissions, owners, times or extended attributes of files. Landlock does not look at them, and a filter
-/// cannot see whose file is meant. They succeed and change nothing: `touch`, `cp -p`, `tar` and `git` would end at an error.
-const IGNORED: [libc::c_long; 15] = [
-    libc::SYS_fchmod,
-    libc::SYS_fchmodat,
-    libc::SYS_fchown,
-    libc::SYS_fchownat,
+/// System calls that change extended attributes, which Landlock does not restrict. They fail as on a file system without such
+/// attributes, so `cp -p` and `tar` carry on.
+const UNSUPPORTED: [libc::c_long; 9] = [
     libc::SYS_fremovexattr,
     libc::SYS_fsetxattr,
     libc::SYS_lremovexattr,
     libc::SYS_lsetxattr,
     libc::SYS_removexattr,
     libc::SYS_setxattr,
-    libc::SYS_utimensat,
-    // `fchmodat2`, `setxattrat`, `removexattrat` and `file_setattr` have these numbers on all machines.
-    452,
+    // `setxattrat`, `removexattrat` and `file_setattr` have these numbers on all machines.
     463,
     466,
     469,
 ];
 
-/// Their older forms, which newer machines do not have.
-#[cfg(target_arch = "x86_64")]
-const IGNORED_HERE: [libc::c_long; 6] = [
-    libc::SYS_chmod,
-    libc::SYS_chown,
-    libc::SYS_futimesat,
-    libc::SYS_lchown,
-    libc::SYS_utime,
-    libc::SYS_utimes,
+/// The filtered calls that reach nothing outside in the namespaces of a [view](super::view).
+const LOCAL_TO_VIEW: [libc::c_long; 7] = [
+    libc::SYS_memfd_create,
+    libc::SYS_mq_open,
+    libc::SYS_msgget,
+    libc::SYS_semget,
+    libc::SYS_setsid,
+    libc::SYS_shmat,
+    libc::SYS_shmget,
 ];
-#[cfg(not(target_arch = "x86_64"))]
-const IGNORED_HERE: [libc::c_long; 0] = [];
+
+type Rules = BTreeMap<i64, Vec<SeccompRule>>;
 
 /// Requests of `ioctl` that set flags of a file, such as that it cannot be removed, and need it open for reading only:
 /// `FS_IOC_SETFLAGS` in both of its sizes, and `FS_IOC_FSSETXATTR`.
@@ -151,33 +147,23 @@ const SECOND_NUMBER: Option<i64> = Some(0x4000_0000);
 #[cfg(not(target_arch = "x86_64"))]
 const SECOND_NUMBER: Option<i64> = None;
 
-/// Filters of system calls: for those that look unknown, those that are denied, and those that are ignored.
+/// Filters of system calls: for those that look unknown, those that are denied, and those that look unsupported.
 pub(super) struct Filter(Vec<BpfProgram>);
 
 impl Filter {
     /// For threads with these permits, which this version of Landlock holds as well.
     pub(super) fn new(may: &Permits, landlock: ABI) -> io::Result<Self> {
-        let compile = |rules: BTreeMap<i64, Vec<SeccompRule>>, errno: i32| -> Result<BpfProgram, String> {
-            let errno = u32::try_from(errno).map_err(|error| error.to_string())?;
-            let arch = std::env::consts::ARCH.try_into();
-            let arch = arch.map_err(|error: seccompiler::BackendError| error.to_string())?;
-            let filter = SeccompFilter::new(rules, SeccompAction::Allow, SeccompAction::Errno(errno), arch);
-            let filter = filter.map_err(|error| error.to_string())?;
-            BpfProgram::try_from(filter).map_err(|error| error.to_string())
-        };
-        let always = |call: libc::c_long| (call, Vec::new());
-        let mut denied: BTreeMap<i64, Vec<SeccompRule>> =
-            DENIED.into_iter().chain(DENIED_HERE).map(always).collect();
+        let mut denied: Rules = DENIED.into_iter().chain(DENIED_HERE).map(always).collect();
         denied.extend(on_others().map_err(io::Error::other)?);
         denied.insert(libc::SYS_clone, flagged(&NAMESPACES).map_err(io::Error::other)?);
         let sockets = if may.network.is_off() {
             Ok(Vec::new())
         } else {
-            internet_only()
+            other_families(&[libc::AF_INET, libc::AF_INET6])
         };
         denied.insert(libc::SYS_socket, sockets.map_err(io::Error::other)?);
         denied.insert(libc::SYS_socketpair, unbound_pairs().map_err(io::Error::other)?);
-        let mut unknown: BTreeMap<i64, Vec<SeccompRule>> = UNKNOWN.into_iter().map(always).collect();
+        let mut unknown: Rules = UNKNOWN.into_iter().map(always).collect();
         if (ABI::V1..KEEPS_WHOLE).contains(&landlock) {
             denied.extend(emptying().map_err(io::Error::other)?);
             // Its flags lie in memory, where no filter can look.
@@ -185,16 +171,38 @@ impl Filter {
         }
         let mut filters = vec![(unknown, libc::ENOSYS), (denied, libc::EPERM)];
         if !may.attributes {
-            let mut ignored: BTreeMap<i64, Vec<SeccompRule>> =
-                IGNORED.into_iter().chain(IGNORED_HERE).map(always).collect();
-            ignored.insert(libc::SYS_ioctl, setting_flags().map_err(io::Error::other)?);
-            filters.push((ignored, 0));
+            let mut unsupported: Rules = UNSUPPORTED.map(always).into();
+            unsupported.insert(libc::SYS_ioctl, setting_flags().map_err(io::Error::other)?);
+            filters.push((unsupported, libc::ENOTSUP));
         }
-        let compiled = filters
+        Self::failing(filters)
+    }
+
+    /// For a program in a [view](super::view), which may create sockets of these families.
+    pub(super) fn of_view(families: &[libc::c_int]) -> io::Result<Self> {
+        let reaches_out = |call: &libc::c_long| !LOCAL_TO_VIEW.contains(call);
+        let mut denied: Rules = DENIED
             .into_iter()
-            .map(|(rules, errno)| compile(twice(rules), errno));
-        let compiled: Result<Vec<BpfProgram>, String> = compiled.collect();
-        compiled.map(Self).map_err(io::Error::other)
+            .chain(DENIED_HERE)
+            .filter(reaches_out)
+            .map(always)
+            .collect();
+        denied.insert(libc::SYS_clone, flagged(&NAMESPACES).map_err(io::Error::other)?);
+        denied.insert(
+            libc::SYS_socket,
+            other_families(families).map_err(io::Error::other)?,
+        );
+        if !families.contains(&libc::AF_UNIX) {
+            denied.insert(libc::SYS_socketpair, unbound_pairs().map_err(io::Error::other)?);
+        }
+        let unknown = UNKNOWN.into_iter().filter(reaches_out).map(always).collect();
+        Self::failing(vec![(unknown, libc::ENOSYS), (denied, libc::EPERM)])
+    }
+
+    /// Makes the calls that match each set of rules fail with its error number.
+    fn failing(filters: Vec<(Rules, i32)>) -> io::Result<Self> {
+        let compiled = filters.into_iter().map(|(rules, errno)| compile(rules, errno));
+        compiled.collect::<io::Result<_>>().map(Self)
     }
 
     pub(super) fn starter(self) -> io::Result<Starter> {
@@ -209,8 +217,61 @@ impl Filter {
     }
 }
 
+/// Passes these calls of this thread, and of what it starts, to the returned listener. They are denied instead on a kernel without
+/// listeners, and under a container runtime that has its own.
+pub(super) fn intercept(calls: impl Iterator<Item = libc::c_long>) -> io::Result<Option<OwnedFd>> {
+    let mut rules: Rules = calls.map(always).collect();
+    // Once this listener is closed, a program's own could let the calls continue.
+    let flag = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER;
+    let listening = condition(1, SeccompCmpOp::MaskedEq(flag), flag).and_then(|one| rule_of(vec![one]));
+    rules.insert(libc::SYS_seccomp, vec![listening.map_err(io::Error::other)?]);
+    let denying = compile(rules, libc::EPERM)?;
+    let denial = libc::SECCOMP_RET_ERRNO | libc::EPERM.cast_unsigned();
+    let notifying: Vec<libc::sock_filter> = denying
+        .iter()
+        .map(|step| libc::sock_filter {
+            code: step.code,
+            jt: step.jt,
+            jf: step.jf,
+            k: if step.k == denial {
+                libc::SECCOMP_RET_USER_NOTIF
+            } else {
+                step.k
+            },
+        })
+        .collect();
+    rustix::thread::set_no_new_privs(true)?;
+    // Before Linux 5.19, a signal can interrupt a call that is being performed.
+    let listener = [true, false].into_iter().find_map(|ignore_non_fatal_signals| {
+        let flags = FilterWithListenerFlags {
+            ignore_non_fatal_signals,
+            ..FilterWithListenerFlags::default()
+        };
+        seccompy::set_filter_with_listener(flags, &notifying).ok()
+    });
+    if listener.is_none() {
+        Filter(vec![denying]).apply()?;
+    }
+    Ok(listener)
+}
+
+const fn always(call: libc::c_long) -> (i64, Vec<SeccompRule>) {
+    (call, Vec::new())
+}
+
+fn compile(rules: Rules, errno: i32) -> io::Result<BpfProgram> {
+    let arch = std::env::consts::ARCH.try_into().map_err(io::Error::other)?;
+    let filter = SeccompFilter::new(
+        twice(rules),
+        SeccompAction::Allow,
+        SeccompAction::Errno(errno.cast_unsigned()),
+        arch,
+    );
+    filter.and_then(BpfProgram::try_from).map_err(io::Error::other)
+}
+
 /// The same rules for the second numbers of the calls.
-fn twice(rules: BTreeMap<i64, Vec<SeccompRule>>) -> BTreeMap<i64, Vec<SeccompRule>> {
+fn twice(rules: Rules) -> Rules {
     let Some(bit) = SECOND_NUMBER else {
         return rules;
     };
@@ -231,7 +292,7 @@ fn flagged(flags: &[libc::c_int]) -> Result<Vec<SeccompRule>, String> {
 }
 
 /// Matches calls that change another process than the calling one, which all of them know as 0.
-fn on_others() -> Result<BTreeMap<i64, Vec<SeccompRule>>, String> {
+fn on_others() -> Result<Rules, String> {
     let other = |argument| condition(argument, SeccompCmpOp::Ne, 0).and_then(|one| rule_of(vec![one]));
     let mut rules = BTreeMap::new();
     for call in CHANGE_PROCESS {
@@ -246,7 +307,7 @@ fn on_others() -> Result<BTreeMap<i64, Vec<SeccompRule>>, String> {
 
 /// Matches calls that empty a file without opening it for writing, which is all that older versions of Landlock look at. So
 /// `ftruncate` needs no rule.
-fn emptying() -> Result<BTreeMap<i64, Vec<SeccompRule>>, String> {
+fn emptying() -> Result<Rules, String> {
     // Both together open a file for neither reading nor writing, and still empty it.
     let neither = libc::O_WRONLY | libc::O_RDWR;
     let mask = u64::from((libc::O_TRUNC | neither).cast_unsigned());
@@ -265,12 +326,13 @@ fn emptying() -> Result<BTreeMap<i64, Vec<SeccompRule>>, String> {
     ]))
 }
 
-/// Matches sockets of every kind but those of the internet. Sockets of this machine lead to services that do what they are
-/// asked, whatever this program may do.
-fn internet_only() -> Result<Vec<SeccompRule>, String> {
-    let other_than = |family: libc::c_int| condition(0, SeccompCmpOp::Ne, u64::from(family.cast_unsigned()));
-    let neither = vec![other_than(libc::AF_INET)?, other_than(libc::AF_INET6)?];
-    Ok(vec![rule_of(neither)?])
+/// Matches sockets of all families but these. Local sockets lead to services that do what they are asked, whatever this program
+/// may do.
+fn other_families(allowed: &[libc::c_int]) -> Result<Vec<SeccompRule>, String> {
+    let other_than = |family: &libc::c_int| condition(0, SeccompCmpOp::Ne, u64::from(family.cast_unsigned()));
+    Ok(vec![rule_of(
+        allowed.iter().map(other_than).collect::<Result<_, _>>()?,
+    )?])
 }
 
 /// Matches pairs of sockets that can send to others than each other: one for datagrams reaches every such socket of the machine by

@@ -2,7 +2,7 @@
 //!
 //! An unprivileged process needs a user namespace to create a network namespace, and the kernel gives one only to a process
 //! with a single thread. The launcher inherits Landlock from the thread that starts it, and applies the filter itself.
-//! It can also, or instead, give the program access to its [own process](super::own_process).
+//! It can also, or instead, give the program access to its [own process](super::own_process), or a [view](super::view).
 //!
 //! Its standard input is a socket to the parent. It sends one byte with descriptors (the pipe to the program's input, and the
 //! proxy's listener if it made a namespace), or else the text of an error. A successful `exec` closes the socket; a failed one
@@ -10,7 +10,7 @@
 
 use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
-use std::io::{self, IoSlice, IoSliceMut, Read as _, Write as _};
+use std::io::{self, IoSlice, IoSliceMut, Read as _};
 use std::mem::MaybeUninit;
 use std::net::TcpListener;
 use std::os::fd::{AsFd as _, OwnedFd};
@@ -18,7 +18,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -36,7 +36,10 @@ use crate::spawn::until_free;
 
 /// The first argument of a launcher. It is followed by the Landlock version, `may.attributes`, whether to make a namespace, the
 /// number of readable places and their paths, the program's path and its `argv`.
-const FLAG: &str = "--launch-isolated-program";
+pub(super) const FLAG: &str = "--launch-isolated-program";
+
+/// The second argument of the launcher of a view. Its plan follows.
+pub(super) const VIEW: &str = "view";
 
 /// The prefix of the program's variables in the launcher's environment. Without it, `LD_PRELOAD` would run a bundle's code in
 /// the launcher before it is isolated.
@@ -45,8 +48,8 @@ const PREFIX: &str = "ANTHILL_LAUNCH_";
 /// The longest wait for a launcher.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The executable that can act as a launcher. Unset in an application that never calls [`launch_if_requested`].
-static EXECUTABLE: OnceLock<PathBuf> = OnceLock::new();
+/// The executable that can act as a launcher. Unset in an application that never calls [`launch_if_requested`](super::launch_if_requested).
+pub(super) static EXECUTABLE: OnceLock<PathBuf> = OnceLock::new();
 
 /// Starts one program through a launcher.
 pub(crate) struct Launcher {
@@ -65,6 +68,16 @@ impl Launcher {
             path: EXECUTABLE.get()?,
             settings: [(landlock as i32).to_string(), may.attributes.to_string()],
             isolates: false,
+            readable: Vec::new(),
+        })
+    }
+
+    /// Returns the launcher of a view with this plan.
+    pub(super) fn of_view(plan: String, has_proxy: bool) -> Option<Self> {
+        Some(Self {
+            path: EXECUTABLE.get()?,
+            settings: [VIEW.to_owned(), plan],
+            isolates: has_proxy,
             readable: Vec::new(),
         })
     }
@@ -101,7 +114,10 @@ impl Launcher {
     }
 
     fn receive(&self, channel: UnixStream) -> io::Result<Vec<OwnedFd>> {
-        receive(channel, 1 + usize::from(self.isolates))
+        receive(channel, 1 + usize::from(self.isolates)).map_err(|error| {
+            let is_of_view = self.settings[0] == VIEW && error.raw_os_error().is_none();
+            if is_of_view { unsupported(error) } else { error }
+        })
     }
 
     /// Launches an empty program.
@@ -110,8 +126,10 @@ impl Launcher {
         let mut child = command.spawn()?;
         drop(command);
         let received = self.receive(channel);
-        // It may have exited already.
-        let _ = child.kill();
+        if received.is_err() {
+            // It may have exited already.
+            let _ = child.kill();
+        }
         child.wait()?;
         received.map(drop)
     }
@@ -144,33 +162,17 @@ impl Launcher {
     }
 }
 
-/// Lets an unprivileged process enforce host lists. Call it first in `main`, with the process's arguments, before any thread starts.
-///
-/// Returns `None` in an ordinary process. In one that was started as a launcher it returns only on failure, with the exit code.
-pub fn launch_if_requested(arguments: impl IntoIterator<Item = OsString>) -> Option<ExitCode> {
-    let mut arguments = arguments.into_iter().skip(1);
-    if arguments.next().is_none_or(|first| first != FLAG) {
-        // This link still works after an upgrade has replaced the file.
-        EXECUTABLE.get_or_init(|| "/proc/self/exe".into());
-        return None;
-    }
-    if let Ok(channel) = io::stdin().as_fd().try_clone_to_owned() {
-        let mut channel = UnixStream::from(channel);
-        let Err(error) = launch(&arguments.collect::<Vec<_>>(), &channel);
-        let number = error.raw_os_error();
-        let text = number.map_or_else(|| error.to_string(), |number| number.to_string());
-        // The parent may be gone.
-        let _ = channel.write_all(text.as_bytes());
-    }
-    Some(ExitCode::FAILURE)
+/// The error for a view that cannot be made, although the program could run without one.
+pub(super) fn unsupported(cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
+    io::Error::new(io::ErrorKind::Unsupported, cause)
 }
 
-fn launch(arguments: &[OsString], channel: &UnixStream) -> io::Result<Infallible> {
+pub(super) fn launch(arguments: &[OsString], channel: &UnixStream) -> io::Result<Infallible> {
     let [landlock, attributes, isolates, count, rest @ ..] = arguments else {
         return Err(io::ErrorKind::InvalidInput.into());
     };
     let count = count.to_string_lossy().parse().map_err(io::Error::other)?;
-    let Some((readable, [path, name, arguments @ ..])) = rest.split_at_checked(count) else {
+    let Some((readable, program)) = rest.split_at_checked(count) else {
         return Err(io::ErrorKind::InvalidInput.into());
     };
     let landlock: i32 = landlock.to_string_lossy().parse().map_err(io::Error::other)?;
@@ -188,6 +190,19 @@ fn launch(arguments: &[OsString], channel: &UnixStream) -> io::Result<Infallible
     let listener = (isolates == "true").then(isolate).transpose();
     let listener = listener.map_err(namespace::unenforced)?;
     let _kept_open = (count > 0).then(|| own_process::narrow(readable)).transpose()?;
+    let mut command = prepare(program, listener, channel)?;
+    until_free(|| Err(command.exec()))
+}
+
+/// Sends the parent its descriptors, and returns the command for a program's path and `argv`.
+pub(super) fn prepare(
+    program: &[OsString],
+    listener: Option<TcpListener>,
+    channel: &UnixStream,
+) -> io::Result<Command> {
+    let [path, name, arguments @ ..] = program else {
+        return Err(io::ErrorKind::InvalidInput.into());
+    };
     let (input, writer) = io::pipe()?;
     let descriptors = std::iter::once(writer.into()).chain(listener.map(OwnedFd::from));
     send(channel, &descriptors.collect::<Vec<_>>())?;
@@ -206,7 +221,7 @@ fn launch(arguments: &[OsString], channel: &UnixStream) -> io::Result<Infallible
         .env_clear()
         .envs(variables)
         .stdin(input);
-    until_free(|| Err(command.exec()))
+    Ok(command)
 }
 
 fn send(channel: &UnixStream, descriptors: &[OwnedFd]) -> io::Result<()> {

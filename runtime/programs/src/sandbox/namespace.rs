@@ -44,12 +44,12 @@ pub(super) fn unenforced(cause: io::Error) -> io::Error {
 }
 
 #[expect(deprecated, reason = "it is unsound only with `FILES`, which is never passed")]
-fn unshare(flags: UnshareFlags) -> io::Result<()> {
+pub(super) fn unshare(flags: UnshareFlags) -> io::Result<()> {
     Ok(rustix::thread::unshare(flags)?)
 }
 
 /// The equivalent of `ip link set lo up`.
-fn raise_loopback() -> io::Result<()> {
+pub(super) fn raise_loopback() -> io::Result<()> {
     let flags = u16::try_from(libc::NLM_F_REQUEST | libc::NLM_F_ACK).map_err(io::Error::other)?;
     let request: [&[u8]; 8] = [
         // `nlmsghdr`: total length, type, flags, sequence number and sender.

@@ -3,15 +3,16 @@
 
 use std::ffi::OsString;
 use std::io;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anthill_contracts::ports::program::Permits;
-use tokio::process::{Child, Command};
+use anthill_contracts::ports::workspace::View;
+use tokio::process::Command;
+use tokio::task::JoinSet;
 
 use crate::confinement::Holds;
-use crate::spawn::until_free;
+use crate::spawn::{Spawned, until_free};
 
 /// Nothing that programs are held to.
 pub(crate) struct Sandbox;
@@ -33,8 +34,12 @@ pub(crate) struct Spawner;
 
 impl Spawner {
     /// Starts the program. It never has a proxy.
-    pub(crate) fn spawn(self, command: &mut Command, _: &str) -> io::Result<(Child, Option<TcpListener>)> {
-        Ok((until_free(|| command.spawn())?, None))
+    pub(crate) fn spawn(self, command: &mut Command, _: &str) -> io::Result<Spawned> {
+        Ok(Spawned {
+            child: until_free(|| command.spawn())?,
+            listener: None,
+            tasks: JoinSet::new(),
+        })
     }
 }
 
@@ -52,6 +57,22 @@ impl Sandbox {
     /// Programs can signal whatever their user can.
     pub(crate) const fn holds_signals(&self) -> bool {
         false
+    }
+
+    /// Always fails on this system.
+    pub(crate) fn in_view(
+        &self,
+        _: &View,
+        _: (&Permits, &Places<'_>),
+        _: &mut Command,
+        _: impl Fn(&str) -> Option<PathBuf>,
+    ) -> io::Result<Spawner> {
+        check_views().map(|()| Spawner)
+    }
+
+    /// Editable installs are not searched on this system.
+    pub(crate) const fn import_roots(&self, _: &Permits) -> Vec<PathBuf> {
+        Vec::new()
     }
 
     /// Starts it, unless it demands to be confined.
@@ -73,6 +94,14 @@ pub fn check_host_lists() -> io::Result<()> {
     Err(io::Error::other(
         "a host list in `may.network` can only be enforced on Linux; use an HTTP tool, or set `may.network` to `true` to \
          allow every host",
+    ))
+}
+
+/// Always fails on this system.
+pub fn check_views() -> io::Result<()> {
+    Err(io::Error::new(
+        io::ErrorKind::Unsupported,
+        "only Linux has namespaces",
     ))
 }
 

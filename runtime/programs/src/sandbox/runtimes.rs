@@ -65,8 +65,31 @@ pub(super) fn beside(programs: &Path) -> Vec<PathBuf> {
     } else {
         &["share"]
     };
-    let parts = BESIDE_PROGRAMS.iter().chain(versions).chain(shared);
+    // Homebrew's programs find their libraries through the links there.
+    let links = tree.join("Cellar").exists().then_some(&"opt");
+    let parts = BESIDE_PROGRAMS.iter().chain(versions).chain(shared).chain(links);
     parts.map(|part| tree.join(part)).collect()
+}
+
+/// Returns what the programs in a directory need elsewhere: the executables that they link to, their packages, and Go's sources.
+pub(super) fn behind(programs: &Path) -> Vec<PathBuf> {
+    let leads_out = |path: &PathBuf| {
+        path.is_symlink()
+            && crate::is_program(path)
+            && fs::canonicalize(path).is_ok_and(|real| !real.starts_with(programs))
+    };
+    let mut needed: Vec<PathBuf> = entries(programs).filter(leads_out).collect();
+    needed.extend(
+        programs
+            .parent()
+            .filter(|parent| parent.ends_with("node_modules"))
+            .map(Path::to_owned),
+    );
+    let go = fs::canonicalize(programs.join("go"))
+        .ok()
+        .and_then(|go| root_of(go.parent()?));
+    needed.extend(go.filter(|root| root.join("pkg/tool").is_dir()));
+    needed
 }
 
 /// Returns the resolved directories above `bin` that an executable belongs to: its virtual environment, and the installation

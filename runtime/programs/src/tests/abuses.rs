@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use anthill_contracts::ports::program::Network;
 use anthill_contracts::ports::program::Permits;
 use anthill_kit::counterparts::missing;
 
@@ -385,7 +386,7 @@ async fn no_program_changes_attributes_unless_it_may() {
         changing.may.read.push(outside.folder.path().to_owned());
         changing.may.attributes = attributes;
         let (_, exit) = run(&changing).await;
-        assert_eq!(exit.code, Some(0), "{script}: {exit:?}");
+        assert_eq!(exit.code == Some(0), attributes, "{script}: {exit:?}");
         assert_eq!(outside.is_untouched(), !attributes, "{script}");
     }
 }
@@ -469,19 +470,20 @@ async fn an_orphan_whose_first_thread_has_ended_counts() {
 }
 
 #[tokio::test]
-async fn a_file_that_it_has_made_runs_with_attributes_and_the_error_says_so() {
-    if !holds_all() {
+async fn a_program_changes_the_attributes_of_its_own_files() {
+    if !holds_all() || python().is_none() {
         return;
     }
-    let script = "cd $TMPDIR; echo 'exit 0' > made; chmod +x made; ./made";
-    let mut making = program(&["sh", "-c", script]);
-    let (_, exit) = run(&making).await;
-    assert!(exit.words().contains("may.attributes"), "{exit:?}");
-    making.may.attributes = true;
-    assert_eq!(run(&making).await.1.code, Some(0));
+    let script = r#"set -e; cd $TMPDIR; echo 'echo ran,' > made; chmod 750 made; ./made
+        touch -d @5.25 made; ln -s made link; touch -hd @7 link; chown -h $(id -u) link; cp -p made copy
+        mkdir d; tar cf - made | env -i tar xpf - -C d; stat -c '%a %.2Y,' copy link d/made
+        python3 -c "import pathlib, shutil; pathlib.Path('new').touch(); shutil.copy2('made', 'new')"; ./new
+        chmod 600 missing"#;
+    let (said, exit) = run(&program(&["sh", "-c", script])).await;
+    assert_eq!(said, "ran,750 5.25,777 7.00,750 5.00,ran,", "{exit:?}");
+    assert_eq!(exit.code, Some(1));
 }
 
-/// A program with one busy thread ran on for another second, because its time was rounded down.
 #[tokio::test]
 async fn processor_time_ends_with_its_limit() {
     let script = "while :; do n=0; while [ $n -lt 9999 ]; do n=$((n + 1)); done; times; done";

@@ -115,6 +115,7 @@ fn what_an_ended_program_has_left_is_known_by_its_mark_or_by_the_last_look() {
         group: Pid::from_child(&children[0]),
         may: Permits::default(),
         written: vec![PathBuf::new()],
+        free_bytes: OnceLock::new(),
         excess: Excess::default(),
         traces: Traces {
             mark: "one.".to_owned(),
@@ -204,7 +205,8 @@ fn files_are_counted_up_to_the_bound() {
     let folder = tempfile::tempdir().expect("a folder");
     fs::write(folder.path().join("one"), vec![1; 2 * 1024 * 1024]).expect("a file");
     fs::write(folder.path().join("two"), "").expect("a file");
-    let too_much = |mib_max, files_max| too_much_in((&[folder.path().to_owned()], 0), mib_max, files_max);
+    let too_much =
+        |mib_max, files_max| too_much_in((&[folder.path().to_owned()], 0), mib_max, files_max, || 0);
     assert_eq!(
         too_much(1, FILES_MAX).as_deref(),
         Some("more than 1 MiB in files")

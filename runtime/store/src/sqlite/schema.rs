@@ -134,6 +134,9 @@ const JOURNAL_MIGRATIONS: [&str; JOURNAL_FORMAT as usize] = [
     "
     -- Event format 14: the rows of a table.
 ",
+    "
+    -- Event format 15: the ignored files of a workspace, and the patch of a paused job.
+",
 ];
 
 /// Opens the journal for its one writer and brings its tables up to date.

@@ -38,9 +38,13 @@ impl OwnOutput {
         self.files.insert(file);
     }
 
+    pub(super) fn is_received(&self, base: &Path) -> bool {
+        self.received.iter().any(|folder| base.starts_with(folder))
+    }
+
     /// Whether `full`, which lies in the input `base` or is it, was written by this program.
     pub(super) fn holds(&self, base: &Path, full: &Path) -> bool {
-        let is_received = self.received.iter().any(|folder| base.starts_with(folder));
+        let is_received = self.is_received(base);
         let is_left_out = |above: &Path| {
             let is_below = above != base && above.starts_with(base);
             (!is_received && self.data.contains(above)) || (is_below && self.folders.contains(above))

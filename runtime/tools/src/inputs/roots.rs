@@ -22,7 +22,8 @@ use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use rustix::fs::FileType;
 
 use super::own::OwnOutput;
-use crate::workspace::scan::{IGNORE_FILE, Seen, scan};
+use crate::workspace::ignored::{IGNORE_FILE, IgnoreRules, tracked};
+use crate::workspace::scan::{Seen, scan};
 use crate::workspace::tree::{Kind, Tree};
 
 mod volume;
@@ -116,6 +117,21 @@ impl Roots {
         self.all.first().map(|root| root.base.as_path())
     }
 
+    pub(super) fn is_upload(&self) -> bool {
+        self.directory().is_some_and(|base| self.own.is_received(base))
+    }
+
+    pub(super) fn selects(&self, path: &str, is_directory: bool) -> bool {
+        self.all.first().is_some_and(|root| {
+            let is_selected = if is_directory {
+                !root.filter.exclude.matched(path, true).is_ignore()
+            } else {
+                root.filter.takes(path)
+            };
+            is_selected && !self.own.holds(&root.base, &root.base.join(path))
+        })
+    }
+
     /// Reads the files of the only input for a workspace.
     pub(super) fn copy(&self, workspace: &WorkspaceSpec) -> Result<Tree, SourceError> {
         let [root @ Root { file: None, .. }] = self.all.as_slice() else {
@@ -124,15 +140,13 @@ impl Roots {
         };
         let takes = |path: &str, kind: FileType| {
             let name = path.rsplit('/').next().unwrap_or(path);
-            let is_selected = match kind {
-                FileType::Directory => !root.filter.exclude.matched(path, true).is_ignore(),
-                _ => root.filter.takes(path),
-            };
-            is_selected
+            self.selects(path, kind.is_dir())
                 && (workspace.hidden || !name.starts_with('.') || name == IGNORE_FILE)
-                && !self.own.holds(&root.base, &root.base.join(path))
         };
-        let seen = scan(&root.base, &Seen::default(), &takes).map_err(|problem| {
+        let local = Some(root.base.as_path()).filter(|_| !self.is_upload());
+        let rules = local.map(IgnoreRules::around).unwrap_or_default();
+        let tracked = local.map(tracked).unwrap_or_default();
+        let seen = scan(&root.base, &Seen::default(), (&rules, &tracked), &takes).map_err(|problem| {
             unreadable(
                 &root.name,
                 &format!("{problem}; leave files out with `exclude` or `{IGNORE_FILE}`"),

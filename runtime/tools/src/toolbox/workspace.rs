@@ -21,11 +21,13 @@ use serde_json::Value;
 use self::bash::{Bash, Shell};
 use self::edits::{EditFile, ShowChanges, WriteFile};
 use super::arguments::Arguments;
+use crate::workspace::mask::Project;
 use crate::workspace::tree::{Changes, Tree, encode};
 use crate::workspace::{apply, merge, patch};
 
 mod bash;
 mod edits;
+mod site;
 
 /// Time for writing the files before a command and reading them afterwards.
 const OVERHEAD: Duration = Duration::from_mins(2);
@@ -68,7 +70,7 @@ pub(super) fn open(
     let base = Arc::new(Tree::default().with(packs)?);
     Ok(Arc::new(WorkingCopy {
         files: Mutex::new(Arc::clone(&base)),
-        shell: Shell::new(commands, programs),
+        shell: Shell::new(Project::new(commands, Arc::clone(&base)), programs),
         base,
     }))
 }
@@ -87,9 +89,10 @@ impl WorkingCopy {
         if tool == BASH {
             return self.shell.run(take(&arguments)?, files).await;
         }
+        let project = Arc::clone(&self.shell.project);
         let (text, changes) = bash::blocking(move || match tool.as_str() {
             EditFile::NAME => take::<EditFile>(&arguments)?.work(&files),
-            WriteFile::NAME => take::<WriteFile>(&arguments)?.work(&files),
+            WriteFile::NAME => take::<WriteFile>(&arguments)?.work(&files, &project.rules),
             _ => Ok((
                 take::<ShowChanges>(&arguments)?.work(&base, &files),
                 Changes::new(),
@@ -126,7 +129,7 @@ impl Workspace for WorkingCopy {
         Ok(Arc::new(Self {
             base: Arc::clone(&self.base),
             files: Mutex::new(files),
-            shell: self.shell.another(),
+            shell: self.shell.another(!changes.is_empty()),
         }))
     }
 

@@ -1,5 +1,6 @@
 //! A directory in which programs see a tree. It is kept between commands, so ignored files such as build output stay.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -7,6 +8,7 @@ use std::sync::Arc;
 use anthill_contracts::ports::workspace::WorkDirectory;
 
 use super::disk::Directory;
+use super::ignored::IgnoreRules;
 use super::scan::{Seen, keep_moved, look, scan};
 use super::tree::{Changes, Tree};
 
@@ -14,13 +16,19 @@ use super::tree::{Changes, Tree};
 pub(crate) struct Checkout {
     directory: WorkDirectory,
     seen: Seen,
+    /// The files named like credentials that the last read found changed.
+    pub(crate) private: Vec<Arc<str>>,
 }
 
 impl Checkout {
     /// Takes an empty directory.
     pub(crate) fn new(directory: WorkDirectory) -> Self {
         let seen = Seen::default();
-        Self { directory, seen }
+        Self {
+            directory,
+            seen,
+            private: Vec::new(),
+        }
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -46,9 +54,16 @@ impl Checkout {
     }
 
     /// Returns what has changed since the last write.
-    pub(crate) fn read(&mut self) -> Result<Changes, String> {
-        let mut seen = scan(self.path(), &self.seen, &|_, _| true)?;
-        keep_moved(self.path(), &self.seen, &mut seen).map_err(|error| error.to_string())?;
+    pub(crate) fn read(&mut self, rules: &IgnoreRules) -> Result<Changes, String> {
+        let mut seen = scan(self.path(), &self.seen, (rules, &BTreeSet::new()), &|_, _| true)?;
+        keep_moved(self.path(), &self.seen, &mut seen, rules).map_err(|error| error.to_string())?;
+        self.private = seen
+            .private
+            .iter()
+            .filter(|(path, stamp)| self.seen.private.get(*path) != Some(stamp))
+            .map(|(path, _)| Arc::clone(path))
+            .collect();
+        self.private.sort_unstable();
         Ok(std::mem::replace(&mut self.seen, seen)
             .tree
             .changes_to(&self.seen.tree))

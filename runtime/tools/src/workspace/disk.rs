@@ -9,7 +9,10 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
-use rustix::fs::{AtFlags, CWD, Mode, OFlags, mkdirat, openat, readlinkat, symlinkat, unlinkat};
+use rustix::fs::{
+    AtFlags, CWD, FileType, Mode, OFlags, XattrFlags, fsetxattr, mkdirat, openat, readlinkat, statat,
+    symlinkat, unlinkat,
+};
 use rustix::io::Errno;
 
 use super::tree::{Entry, Kind, check_file};
@@ -43,8 +46,19 @@ impl Directory {
     pub(super) fn make_parent<'a>(&self, path: &'a str) -> io::Result<(Self, &'a str)> {
         self.descend(path, |parent, name| {
             parent.child(name).or_else(|_| {
+                // An overlay marks a removed directory with such a device, and one that replaces it with an attribute.
+                let was_removed = statat(&parent.0, name, AtFlags::SYMLINK_NOFOLLOW).is_ok_and(|about| {
+                    FileType::from_raw_mode(about.st_mode).is_char_device() && about.st_rdev == 0
+                });
+                if was_removed {
+                    parent.unlink(name)?;
+                }
                 mkdirat(&parent.0, name, Mode::from_raw_mode(0o777))?;
-                parent.child(name)
+                let child = parent.child(name)?;
+                if was_removed {
+                    fsetxattr(&child.0, "user.overlay.opaque", b"y", XattrFlags::empty())?;
+                }
+                Ok(child)
             })
         })
     }

@@ -1,25 +1,15 @@
-//! Reads a directory into a tree. As in git, ignore rules apply only to files that the tree does not have yet.
+//! Reads a directory into a tree. As in git, ignore rules apply only to files that are neither tracked nor in the tree.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
-use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use rustix::fs::{AtFlags, Dir, FileType, statat};
 
 use super::disk::Directory;
-use super::tree::{DEPTH_MAX, Entry, Tree, check_totals, is_git};
-
-/// The name of a file with ignore rules.
-pub(crate) const IGNORE_FILE: &str = ".gitignore";
-
-/// Credentials, version control data and caches, which are ignored whatever a project's rules say.
-static ALWAYS_IGNORED: LazyLock<Gitignore> = LazyLock::new(|| {
-    let names = ".hg .svn .jj .ssh .aws .gnupg .netrc .npmrc .pypirc .git-credentials .env .env.* !.env.example .venv \
-                 node_modules .anthill anthill-out __pycache__ .pytest_cache .mypy_cache .ruff_cache .DS_Store";
-    rules(names.split(' '))
-});
+use super::ignored::{IGNORE_FILE, IgnoreRules, is_private};
+use super::tree::{DEPTH_MAX, Tree, check_totals, is_git};
 
 /// Most names that are searched for files that have moved.
 const SEARCHED_MAX: usize = 200_000;
@@ -38,6 +28,8 @@ pub(super) struct Stamp {
 pub(crate) struct Seen {
     pub(crate) tree: Tree,
     pub(super) stamps: HashMap<Arc<str>, Stamp>,
+    /// The files that were left out because they are named like credentials.
+    pub(super) private: HashMap<Arc<str>, Stamp>,
 }
 
 /// A scan in progress.
@@ -46,8 +38,7 @@ struct Scan<'a> {
     /// The latest time among its stamps. Clocks of file systems are coarse, so a file of that time may have changed unnoticed.
     latest: i128,
     takes: &'a dyn Fn(&str, FileType) -> bool,
-    /// The rules of the open directories, each with the length of its directory's path.
-    rules: Vec<(usize, Gitignore)>,
+    tracked: &'a BTreeSet<String>,
     found: Seen,
     bytes: usize,
 }
@@ -56,6 +47,7 @@ struct Scan<'a> {
 pub(crate) fn scan(
     root: &Path,
     before: &Seen,
+    (rules, tracked): (&IgnoreRules, &BTreeSet<String>),
     takes: &dyn Fn(&str, FileType) -> bool,
 ) -> Result<Seen, String> {
     let mut scan = Scan {
@@ -67,19 +59,27 @@ pub(crate) fn scan(
             .max()
             .unwrap_or_default(),
         takes,
-        rules: Vec::new(),
+        tracked,
         found: Seen::default(),
         bytes: 0,
     };
     let root = Directory::open(root).map_err(|error| format!("expected a directory: {error}"))?;
-    scan.directory(&root, "")?;
+    scan.directory(&root, "", rules)?;
     Ok(scan.found)
 }
 
 /// Adds the ignored files to `after` that are files which `before` had elsewhere. Otherwise such a move would be a deletion.
-pub(super) fn keep_moved(root: &Path, before: &Seen, after: &mut Seen) -> io::Result<()> {
-    let is_gone = |path: &&Arc<str>| !after.tree.0.contains_key(*path);
+pub(super) fn keep_moved(
+    root: &Path,
+    before: &Seen,
+    after: &mut Seen,
+    rules: &IgnoreRules,
+) -> io::Result<()> {
+    let is_gone = |path: &&Arc<str>| !after.stamps.contains_key(*path);
     let mut gone: Vec<&Arc<str>> = before.stamps.keys().filter(is_gone).collect();
+    if gone.is_empty() {
+        return Ok(());
+    }
     // What has moved to a place that is not ignored is found already.
     let inodes: BTreeSet<i128> = after.stamps.values().map(|stamp| stamp.inode).collect();
     gone.retain(|path| {
@@ -118,15 +118,24 @@ pub(super) fn keep_moved(root: &Path, before: &Seen, after: &mut Seen) -> io::Re
             if !kind.is_file() || after.tree.0.contains_key(&*path) {
                 continue;
             }
+            let input = rules.input().filter(|input| look(input, &path).is_ok());
             let is_source = |old: &&Arc<str>| {
                 let known = before.stamps[*old];
                 let is_renamed = known.inode == stamp.inode;
-                let is_rewritten = stamp.changed >= latest && !is_ignored(&[], &path, kind);
+                let is_rewritten =
+                    stamp.changed >= latest && !IgnoreRules::default().would_ignore(&Tree::default(), &path);
                 let has_content = || {
                     let new = directory.read(name).ok();
                     new.zip(before.tree.0.get(*old))
                         .is_some_and(|(new, old)| new.bytes.starts_with(&old.bytes))
                 };
+                // An overlay copies a file of the input when it is changed, maybe to an inode that has just become free.
+                if let Some(input) = input {
+                    return is_renamed
+                        && known.length == stamp.length
+                        && has_content()
+                        && directory.read(name).ok() != input.read(&path).ok();
+                }
                 (old.rsplit('/').next() == Some(name) && (is_renamed || is_rewritten))
                     || (known.length > 0 && (is_renamed || known.length == stamp.length) && has_content())
             };
@@ -153,22 +162,27 @@ pub(super) fn look(directory: &Directory, name: &str) -> io::Result<(FileType, S
 
 impl Scan<'_> {
     /// Scans a directory whose path, with its slash, is `prefix`.
-    fn directory(&mut self, directory: &Directory, prefix: &str) -> Result<(), String> {
-        if self.rules.len() > DEPTH_MAX {
+    fn directory(&mut self, directory: &Directory, prefix: &str, outer: &IgnoreRules) -> Result<(), String> {
+        if prefix.matches('/').count() > DEPTH_MAX {
             return Err(format!("`{prefix}` is more than {DEPTH_MAX} directories deep"));
         }
         let names = names(directory).map_err(|error| format!("`{prefix}`: {error}"))?;
         let own = names.iter().find(|name| *name == IGNORE_FILE);
         let own = own.and_then(|name| directory.read(name).ok());
-        self.rules.push((prefix.len(), rules_of(own.as_ref())));
+        let rules = outer.enter(prefix, own);
         for name in names.iter().filter(|name| !is_git(name)) {
-            self.entry(directory, name, format!("{prefix}{name}").into())?;
+            self.entry(directory, name, format!("{prefix}{name}").into(), &rules)?;
         }
-        self.rules.pop();
         Ok(())
     }
 
-    fn entry(&mut self, directory: &Directory, name: &str, path: Arc<str>) -> Result<(), String> {
+    fn entry(
+        &mut self,
+        directory: &Directory,
+        name: &str,
+        path: Arc<str>,
+        rules: &IgnoreRules,
+    ) -> Result<(), String> {
         let failed = |error: io::Error| format!("`{path}`: {error}");
         let (kind, stamp) = match look(directory, name) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -176,13 +190,22 @@ impl Scan<'_> {
         };
         let known = self.before.tree.0.get(&path).filter(|_| !kind.is_dir());
         let is_known = known.is_some() || kind.is_dir() && self.before.tree.has_directory(&path);
-        if !is_known && (is_ignored(&self.rules, &path, kind) || !(self.takes)(&path, kind)) {
+        let is_ignored =
+            || rules.ignores(&path, kind.is_dir()) && (is_private(name) || !self.tracked.contains(&*path));
+        if !is_known && (is_ignored() || !(self.takes)(&path, kind)) {
+            if kind.is_file() && is_private(name) {
+                self.found.private.insert(path, stamp);
+            }
             return Ok(());
         }
         let is_unchanged = self.before.stamps.get(&path) == Some(&stamp) && stamp.changed < self.latest;
         let entry = match (kind, known) {
             (FileType::Directory, _) => {
-                return self.directory(&directory.child(name).map_err(failed)?, &format!("{path}/"));
+                return self.directory(
+                    &directory.child(name).map_err(failed)?,
+                    &format!("{path}/"),
+                    rules,
+                );
             }
             (_, Some(known)) if is_unchanged => Arc::clone(known),
             (FileType::RegularFile | FileType::Symlink, _) => directory.read(name).map_err(failed)?,
@@ -195,38 +218,6 @@ impl Scan<'_> {
     }
 }
 
-/// Whether a new file of a tree would be ignored.
-pub(crate) fn would_ignore(tree: &Tree, path: &str) -> bool {
-    let starts = std::iter::once(0).chain(path.match_indices('/').map(|(slash, _)| slash + 1));
-    let own = |start| tree.0.get(&*format!("{}{IGNORE_FILE}", &path[..start]));
-    let rules: Vec<_> = starts.map(|start| (start, rules_of(own(start)))).collect();
-    is_ignored(&rules, path, FileType::RegularFile)
-}
-
-/// Whether a path or a directory above it is ignored. The deepest rule decides.
-fn is_ignored(rules: &[(usize, Gitignore)], path: &str, kind: FileType) -> bool {
-    let matched =
-        |rules: &Gitignore, path: &str| rules.matched_path_or_any_parents(path, kind.is_dir()).map(drop);
-    let mut own = rules
-        .iter()
-        .rev()
-        .map(|(start, rules)| matched(rules, &path[*start..]));
-    matched(&ALWAYS_IGNORED, path).is_ignore()
-        || own
-            .find(|found| !found.is_none())
-            .is_some_and(|found| found.is_ignore())
-}
-
-fn rules_of(file: Option<&Arc<Entry>>) -> Gitignore {
-    file.map_or_else(Gitignore::empty, |file| {
-        rules(
-            String::from_utf8_lossy(&file.bytes)
-                .trim_start_matches('\u{feff}')
-                .lines(),
-        )
-    })
-}
-
 /// Returns the names in a directory that are UTF-8.
 pub(super) fn names(directory: &Directory) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
@@ -235,13 +226,4 @@ pub(super) fn names(directory: &Directory) -> io::Result<Vec<String>> {
         names.extend(name.ok().filter(|name| name != "." && name != ".."));
     }
     Ok(names)
-}
-
-/// Compiles ignore rules. Like git, it skips invalid lines.
-fn rules<'a>(lines: impl Iterator<Item = &'a str>) -> Gitignore {
-    let mut builder = GitignoreBuilder::new(".");
-    for line in lines {
-        let _ = builder.add_line(None, line);
-    }
-    builder.build().unwrap_or_else(|_| Gitignore::empty())
 }

@@ -11,9 +11,10 @@ use proptest::prelude::*;
 
 use super::apply::apply;
 use super::checkout::Checkout;
+use super::ignored::IgnoreRules;
 use super::merge::rebase;
 use super::patch::patch;
-use super::scan::{Seen, scan, would_ignore};
+use super::scan::{Seen, scan};
 use super::tree::{Entry, FILE_BYTES_MAX, Kind, Tree};
 
 fn tree(files: &[(&str, &str)]) -> Tree {
@@ -31,9 +32,14 @@ fn checkout(tree: &Tree) -> Checkout {
 }
 
 fn read(path: &Path) -> Tree {
-    scan(path, &Seen::default(), &|_, _| true)
-        .expect("the directory is read")
-        .tree
+    scan(
+        path,
+        &Seen::default(),
+        (&IgnoreRules::default(), &[].into()),
+        &|_, _| true,
+    )
+    .expect("the directory is read")
+    .tree
 }
 
 /// Trees over few names and lines, so that two of them overlap in every way.
@@ -100,7 +106,7 @@ proptest! {
         prop_assert_eq!(&Tree::default().with(&new.packs()).expect("packs decode"), &new);
         let mut moved = checkout(&old).write(&new).expect("the files are written");
         prop_assert_eq!(&read(moved.path()), &new);
-        prop_assert!(moved.read().expect("the directory is read").is_empty());
+        prop_assert!(moved.read(&IgnoreRules::default()).expect("the directory is read").is_empty());
         let real = checkout(&old);
         prop_assert!(apply(real.path(), &old, old.changes_to(&new)).is_ok());
         prop_assert_eq!(read(real.path()), new);
@@ -153,7 +159,7 @@ fn ignore_rules_apply_only_to_new_files() {
     let mut directory = checkout(&tree(&[&kept[..], &ignored].concat()));
     assert_eq!(read(directory.path()), tree(&kept));
 
-    let is_ignored = |path| would_ignore(&tree(&kept), path);
+    let is_ignored = |path| IgnoreRules::default().would_ignore(&tree(&kept), path);
     assert_eq!(
         ["build/a", "src/b.log", "src/keep.log", "src/a"].map(is_ignored),
         [true, true, false, false]
@@ -163,7 +169,9 @@ fn ignore_rules_apply_only_to_new_files() {
     for name in ["build/tracked", "build/output"] {
         fs::write(directory.path().join(name), "new").expect("a file");
     }
-    let changes = directory.read().expect("the directory is read");
+    let changes = directory
+        .read(&IgnoreRules::default())
+        .expect("the directory is read");
     assert_eq!(
         changes.keys().map(|path| &**path).collect::<Vec<_>>(),
         ["build/tracked"]
@@ -175,7 +183,13 @@ fn a_change_within_one_tick_of_the_clock_is_seen() {
     let mut directory = checkout(&tree(&[("a", "0")]));
     for round in 1..200 {
         fs::write(directory.path().join("a"), (round % 10).to_string()).expect("a file");
-        assert_eq!(directory.read().expect("the directory is read").len(), 1);
+        assert_eq!(
+            directory
+                .read(&IgnoreRules::default())
+                .expect("the directory is read")
+                .len(),
+            1
+        );
     }
 }
 
@@ -184,7 +198,13 @@ fn a_file_over_the_limit_is_refused_unread() {
     let directory = checkout(&Tree::default());
     let file = fs::File::create(directory.path().join("large")).expect("a file");
     file.set_len(FILE_BYTES_MAX as u64 + 1).expect("a sparse file");
-    let problem = scan(directory.path(), &Seen::default(), &|_, _| true).err();
+    let problem = scan(
+        directory.path(),
+        &Seen::default(),
+        (&IgnoreRules::default(), &[].into()),
+        &|_, _| true,
+    )
+    .err();
     assert!(problem.is_some_and(|problem| problem.contains("`large` exceeds the limit of 32 MiB")));
 }
 
@@ -209,7 +229,12 @@ fn a_directory_that_is_swapped_for_a_link_leads_nowhere() {
             }
         });
         for _ in 0..1000 {
-            let seen = scan(directory.path(), &Seen::default(), &|_, _| true);
+            let seen = scan(
+                directory.path(),
+                &Seen::default(),
+                (&IgnoreRules::default(), &[].into()),
+                &|_, _| true,
+            );
             scans += usize::from(seen.is_ok());
             leaks += seen
                 .iter()
@@ -279,7 +304,7 @@ fn a_file_that_moves_to_an_ignored_place_is_kept() {
         .current_dir(checkout.path())
         .status();
     assert!(status.expect("a shell").success());
-    let changes = checkout.read().expect("a scan");
+    let changes = checkout.read(&IgnoreRules::default()).expect("a scan");
     let added: Vec<&str> = changes
         .iter()
         .filter(|(_, entry)| entry.is_some())

@@ -83,7 +83,7 @@ impl Entry {
         })
     }
 
-    /// Creates a new file. A script is executable, because the sandbox ignores `chmod`.
+    /// Creates a new file. A script is executable, because `write_file` takes no mode.
     pub(crate) fn created(bytes: Vec<u8>) -> Arc<Self> {
         let kind = if bytes.starts_with(b"#!") {
             Kind::Executable
@@ -106,16 +106,21 @@ impl Entry {
 impl Tree {
     /// Returns the changes that lead from this tree to another.
     pub(crate) fn changes_to(&self, other: &Self) -> Changes {
-        let removed = self.0.keys().filter(|path| !other.0.contains_key(*path));
-        let written = other
-            .0
-            .iter()
-            .filter(|(path, entry)| self.0.get(*path) != Some(entry));
-        let written = written.map(|(path, entry)| (Arc::clone(path), Some(Arc::clone(entry))));
-        removed
-            .map(|path| (Arc::clone(path), None))
-            .chain(written)
-            .collect()
+        let mut changes = Changes::new();
+        let mut old = self.0.iter().peekable();
+        for (path, entry) in &other.0 {
+            while let Some((removed, _)) = old.next_if(|(earlier, _)| *earlier < path) {
+                changes.insert(Arc::clone(removed), None);
+            }
+            if old
+                .next_if(|(same, _)| *same == path)
+                .is_none_or(|(_, before)| before != entry)
+            {
+                changes.insert(Arc::clone(path), Some(Arc::clone(entry)));
+            }
+        }
+        changes.extend(old.map(|(removed, _)| (Arc::clone(removed), None)));
+        changes
     }
 
     pub(crate) fn change(&mut self, changes: Changes) {
@@ -201,6 +206,9 @@ pub(crate) fn check_file(path: &str, bytes: usize) -> Result<(), String> {
 
 /// Whether a name may be that of git's directory on some file system. A file written there could run on the user's machine.
 pub(crate) fn is_git(name: &str) -> bool {
+    if !name.contains(['g', 'G']) {
+        return false;
+    }
     let name = name
         .trim_end_matches(['.', ' '])
         .replace(|letter: char| !letter.is_ascii(), "");

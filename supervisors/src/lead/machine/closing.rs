@@ -9,7 +9,7 @@ use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::store::JobStatus;
 
-use super::ending::{Closing, LeadState};
+use super::ending::{Closing, LeadState, Pause};
 use super::messages::{Cx, LeadStep};
 use super::phases::TaskPhase;
 use super::plans::Repair;
@@ -69,15 +69,9 @@ impl<B: Bugs> Lead<B> {
                 self.record.emit(match unread {
                     None => JobEvent::JobSucceeded { output, wall_ms },
                     // The result is whole and checked, and not made of all that was asked for.
-                    Some(detail) => JobEvent::JobPaused {
-                        reason: ReasonCode::DocumentsUnread,
-                        partial: output,
-                        wall_ms,
-                        detail,
-                        until: None,
-                        obstacle: None,
-                        provider: None,
-                    },
+                    Some(detail) => {
+                        Pause::new(ReasonCode::DocumentsUnread, detail).event(output, wall_ms, None)
+                    }
                 });
                 self.end();
             }
@@ -224,7 +218,7 @@ impl<B: Bugs> Lead<B> {
             return;
         }
         let closing = closing.clone();
-        if !self.has_told_enough(&closing) {
+        if !self.has_told_enough(&closing) || closing != Closing::Cancel && self.awaits_interim_patch() {
             return;
         }
         if self.record.job.job_id.is_child() && !closing.does_not_wait() {

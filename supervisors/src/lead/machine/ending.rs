@@ -51,6 +51,15 @@ pub(super) struct Pause {
 }
 
 impl Pause {
+    pub(super) const fn new(reason: ReasonCode, detail: String) -> Self {
+        Self {
+            reason,
+            detail,
+            obstacle: None,
+            provider: None,
+        }
+    }
+
     /// Its event, with the body of a partial result, how long the run was, and when the job goes on by itself.
     pub(super) fn event(self, partial: Option<Digest>, wall_ms: u64, until: Option<Timestamp>) -> JobEvent {
         JobEvent::JobPaused {

@@ -304,8 +304,8 @@ pub enum LeadStep {
     MakePatch {
         /// Number of merges so far.
         merges: u32,
-        /// The copy of a task that has failed the job, so that its work is not lost; otherwise one without edits.
-        unfinished: TaskCopy,
+        /// The copies of paused tasks, or of one that has failed the job, so that their work is not lost.
+        unfinished: Vec<TaskCopy>,
     },
     /// Put together what there is.
     Compose(Box<PartialResult>),

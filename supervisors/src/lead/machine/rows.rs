@@ -10,6 +10,7 @@ use anthill_contracts::ports::store::Memo;
 use serde_json::json;
 
 use super::batches::failures_max;
+use super::ending::Pause;
 use super::messages::Cx;
 use super::parts::{calls_below, nodes_where, root_of, tasks_of};
 use super::{Bugs, Lead};
@@ -127,15 +128,7 @@ impl<B: Bugs> Lead<B> {
                 wall_ms,
             }
         } else {
-            JobEvent::JobPaused {
-                reason,
-                partial: output,
-                wall_ms,
-                detail,
-                until: None,
-                obstacle: None,
-                provider: None,
-            }
+            Pause::new(reason, detail).event(output, wall_ms, None)
         };
         self.record.outbox.blobs.push(counts);
         self.record.emit(event);

@@ -10,16 +10,24 @@ use anthill_actors::agent::{AgentEvent, AgentFailure, AgentKey, AgentReport, Mer
 use anthill_actors::worker::Made;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::id::TaskId;
+use anthill_contracts::job::artifact::ArtifactVersion;
 use anthill_contracts::job::bundle::role_of_tool;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::{NodeKind, PlanNode};
 use anthill_contracts::job::state::{APPLYING, JobState, TaskCopy, WorkspaceState};
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
-use anthill_contracts::job::workspace::{APPLY_TOOL, CHANGES, EDITS, PATCH};
+use anthill_contracts::job::workspace::{APPLY_TOOL, CHANGES, EDITS, INTERIM_PATCH, PATCH};
 
 use super::messages::{Cx, LeadStep};
 use super::phases::TaskPhase;
 use super::{Bugs, Lead};
+
+/// Whether the patch for a pause has been requested.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum InterimPatch {
+    NotAsked,
+    Asked,
+}
 
 /// Returns a task's copy as its agents open it.
 pub(super) fn copy_of(job: &JobState, task_id: TaskId) -> Option<TaskCopy> {
@@ -34,7 +42,11 @@ pub(super) fn copy_of(job: &JobState, task_id: TaskId) -> Option<TaskCopy> {
 impl<B: Bugs> Lead<B> {
     /// Records the next version of an owner's changes, or of the patch.
     pub(super) fn record_files(&mut self, owner: TaskId, name: &str, body: Blob) {
-        let version = Arc::new(self.record.job.workspace.next_version(owner, name, &body));
+        let version = self.record.job.workspace.next_version(owner, name, &body);
+        self.record_file_version(Arc::new(version), body);
+    }
+
+    fn record_file_version(&mut self, version: Arc<ArtifactVersion>, body: Blob) {
         self.record.outbox.blobs.push(body);
 
         self.record.emit(JobEvent::WorkspaceChanged {
@@ -98,7 +110,21 @@ impl<B: Bugs> Lead<B> {
 
     pub(super) fn on_patch(&mut self, merges: u32, patch: Result<Blob, AgentFailure>) {
         self.is_patch_asked = false;
+        let job = &self.record.job;
         match patch {
+            // A pause does not depend on its patch.
+            _ if self.interim_patch == InterimPatch::Asked => {
+                if let Some(patch) = patch
+                    .ok()
+                    .filter(|patch| Some(patch.digest()) != job.workspace.last_patch())
+                {
+                    let mut version =
+                        job.workspace
+                            .next_version(WorkspaceState::owner(job.job_id), PATCH, &patch);
+                    INTERIM_PATCH.clone_into(&mut version.contract);
+                    self.record_file_version(Arc::new(version), patch);
+                }
+            }
             Ok(_) if merges != self.record.job.workspace.merges => {}
             Ok(patch) => self.record_files(WorkspaceState::owner(self.record.job.job_id), PATCH, patch),
             Err(failure) => self.pause(failure.reason, failure.detail),
@@ -123,11 +149,35 @@ impl<B: Bugs> Lead<B> {
             None if self.is_patch_asked => {}
             None => {
                 let merges = job.workspace.merges;
-                let unfinished = self.failed_copy().cloned().unwrap_or_default();
+                let unfinished = self.failed_copy().into_iter().cloned().collect();
                 self.is_patch_asked = true;
                 self.record.hold(LeadStep::MakePatch { merges, unfinished });
             }
         }
+    }
+
+    /// Has the patch of all work so far made before a pause, and returns whether that is still in progress.
+    pub(super) fn awaits_interim_patch(&mut self) -> bool {
+        let job = &self.record.job;
+        let is_due = job.has_workspace()
+            && job.workspace.patch().is_none()
+            && self.interim_patch == InterimPatch::NotAsked;
+        if is_due && !self.is_patch_asked {
+            let tasks = self
+                .standing()
+                .unended_tasks()
+                .into_iter()
+                .filter(|task_id| job.parent_of(*task_id).is_none());
+            let copies = tasks.filter_map(|task_id| job.workspace.copy(task_id));
+            let unfinished: Vec<TaskCopy> = copies.filter(|copy| !copy.edits.is_empty()).cloned().collect();
+            let merges = job.workspace.merges;
+            if merges > 0 || !unfinished.is_empty() || job.workspace.last_patch().is_some() {
+                self.interim_patch = InterimPatch::Asked;
+                self.is_patch_asked = true;
+                self.record.hold(LeadStep::MakePatch { merges, unfinished });
+            }
+        }
+        self.is_patch_asked
     }
 
     /// Returns the changed copy of the first task that has failed the job.

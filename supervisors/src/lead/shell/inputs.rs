@@ -49,7 +49,7 @@ impl LeadShell {
         self.spawn(async move { happened(LeadInput::TextsLoaded { texts: loading.await }) });
     }
 
-    pub(super) fn make_patch(&mut self, merges: u32, unfinished: TaskCopy) {
+    pub(super) fn make_patch(&mut self, merges: u32, unfinished: Vec<TaskCopy>) {
         if let Some(workspace) = self.ports.workspace.clone() {
             self.spawn(async move {
                 let patch = workspace.patch(&unfinished).await;

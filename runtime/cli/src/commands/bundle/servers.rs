@@ -8,15 +8,17 @@ use anthill_bundle::folder::PROGRAMS;
 use anthill_bundle::folder::lock::{LOCK, Lock, LockedTool, tool_name};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
+use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::mcp::{McpServer, McpTransport, PACKAGE_RUNNERS};
 use anthill_contracts::ports::tool::EffectClass;
 use serde::Serialize;
 use serde_json::json;
 
 use crate::commands::Common;
+use crate::commands::mcp_login::client;
 use crate::console::{Console, Failure};
 use crate::write_file::whole;
-use crate::{blocking, boot, bundles, notices, tables, words};
+use crate::{blocking, bundles, notices, tables, words};
 
 /// A tool of the old or the new lock file.
 #[derive(Serialize)]
@@ -29,8 +31,7 @@ struct Row {
 
 /// Installs the packages that the servers' commands would download.
 pub(super) fn install(common: &Common, dir: &Path, console: &mut Console) -> Result<u8, Failure> {
-    let data_dir = common.begin(None)?.config.data.dir;
-    let client = boot::mcp_client(Arc::new(bundles::host(&data_dir)), &data_dir);
+    let client = client(&common.begin(None)?.config);
     let (mut rows, mut problems) = (Vec::new(), Vec::new());
     for server in bundles::read_servers(dir)?.0.servers {
         let package = client.package(&server).unwrap_or_else(|problem| {
@@ -59,11 +60,14 @@ pub(super) fn install(common: &Common, dir: &Path, console: &mut Console) -> Res
 }
 
 /// Records the tools of the servers. A server that fails keeps its earlier entries.
-pub(super) fn lock(common: &Common, dir: &Path, console: &mut Console) -> Result<u8, Failure> {
+pub(super) fn lock(
+    common: &Common,
+    dir: &Path,
+    tenant: &TenantId,
+    console: &mut Console,
+) -> Result<u8, Failure> {
     let (reading, old) = bundles::read_servers(dir)?;
-    let config = common.begin(None)?.config;
-    let client = boot::mcp_client(Arc::new(bundles::host(&config.data.dir)), &config.data.dir)
-        .with_network(config.network.rules());
+    let client = client(&common.begin(None)?.config);
     let (files, mut new, mut problems) = (Arc::new(reading.files), Lock::default(), Vec::new());
     // A disabled server keeps the effects that a person has chosen.
     let named = old
@@ -76,7 +80,7 @@ pub(super) fn lock(common: &Common, dir: &Path, console: &mut Console) -> Result
         for server in &reading.servers {
             let earlier = old.servers.get(&server.name);
             warn_about_paths(dir, server);
-            match client.list(server, &files).await {
+            match client.list(server, &files, tenant).await {
                 Ok(listed) => {
                     let tools = listed.into_iter().map(|(name, tool)| {
                         let locked = LockedTool::of(tool, earlier.and_then(|tools| tools.get(&name)));

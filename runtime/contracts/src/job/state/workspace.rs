@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::digest::{Blob, Digest};
 use crate::id::{ArtifactId, JobId, StepId, TaskId, ToolCallId};
 use crate::job::artifact::{ArtifactVersion, Trust};
-use crate::job::workspace::{CHANGES, PATCH};
+use crate::job::workspace::{CHANGES, INTERIM_PATCH, PATCH};
 
 /// The name under which the task that applies the patch is listed.
 pub const APPLYING: &str = "#apply";
@@ -75,6 +75,11 @@ impl WorkspaceState {
         is_current.then_some(patch)
     }
 
+    /// Returns the content of the latest patch, even if that is out of date.
+    pub fn last_patch(&self) -> Option<Digest> {
+        self.patch.as_ref().map(|(patch, _)| patch.body)
+    }
+
     /// Returns all versions, those of one artifact in their order.
     pub fn versions(&self) -> impl Iterator<Item = &Arc<ArtifactVersion>> {
         self.chains.values().flatten()
@@ -135,7 +140,7 @@ impl WorkspaceState {
         let chain = self.chains.entry(version.artifact_id).or_default();
         chain.push(Arc::clone(version));
         match version.name.as_str() {
-            PATCH => self.patch = Some((Arc::clone(version), true)),
+            PATCH => self.patch = Some((Arc::clone(version), version.contract != INTERIM_PATCH)),
             CHANGES => {
                 self.merges += 1;
                 self.outdate_patch();

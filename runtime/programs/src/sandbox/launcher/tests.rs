@@ -1,6 +1,7 @@
 //! A host list holds with and without a launcher, for real clients.
 
 use std::io::BufRead as _;
+use std::io::Write as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::{fs, thread};
 
@@ -9,7 +10,7 @@ use anthill_kit::counterparts::missing;
 use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
 
 use super::*;
-use crate::{Host, check_host_lists, proxy};
+use crate::{Host, check_host_lists, launch_if_requested, proxy};
 
 /// Prints one line for each attempt. Its input has the addresses of three servers: listed, unlisted, and on the proxy's port.
 const CLIENT: &str = r#"

@@ -13,9 +13,9 @@ use crate::toolbox::output::OUTPUT_BYTES_MAX;
 /// The file with a skill's instructions.
 const INSTRUCTIONS: &str = "SKILL.md";
 
-/// Runs a command in the directory that is its first argument, because skills name their files relative to it. Validators
+/// Runs a command in the directory that is its first argument, because skills name files and modules relative to it. Validators
 /// report on either stream, so both are kept.
-const IN_DIRECTORY: &str = r#"cd "$0" && exec "$@" 2>&1"#;
+const IN_DIRECTORY: &str = r#"cd "$0" && export PYTHONPATH="$PWD" && exec "$@" 2>&1"#;
 
 /// Maximum size of a script's arguments. A command that cannot be started would pause the whole job.
 const ARGUMENTS_BYTES_MAX: usize = 16 * 1024;
@@ -55,13 +55,20 @@ fn file(texts: &BTreeMap<String, String>, args: &Value) -> Result<String, ToolOu
         .filter(|file| *file != INSTRUCTIONS)
         .collect::<Vec<_>>()
         .join(", ");
-    match texts.get(&format!("{prefix}{path}")) {
+    let wanted = format!("{prefix}{path}");
+    // Many skills are written on file systems that ignore case.
+    let similar = || {
+        texts
+            .iter()
+            .find_map(|(file, text)| file.eq_ignore_ascii_case(&wanted).then_some(text))
+    };
+    match texts.get(&wanted).or_else(similar) {
         Some(text) if path == INSTRUCTIONS && !others.is_empty() => {
             Ok(format!("{text}\n\nOther files: {others}"))
         }
         Some(text) => Ok(text.clone()),
         None => Err(ToolOutput::failure(format!(
-            "the skill `{name}` has no such text file; it has: {INSTRUCTIONS} {others}"
+            "the skill `{name}` has no such text file; it has: {INSTRUCTIONS}, {others}"
         ))),
     }
 }

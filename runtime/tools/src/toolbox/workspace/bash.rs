@@ -1,27 +1,23 @@
 //! `bash`, and other programs that run in a directory with a workspace's files.
 
 use std::collections::VecDeque;
-use std::os::unix::fs::symlink;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anthill_contracts::fault::AgentFailure;
-use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::job::workspace::{BASH, VARIABLE};
 use anthill_contracts::ports::program::{Heard, Process, Program, ProgramFiles, Told, Variables};
-use anthill_contracts::ports::workspace::{Commands, WorkspacePrograms};
+use anthill_contracts::ports::workspace::WorkspacePrograms;
 use anthill_text::name;
 use futures::future::BoxFuture;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::sync::Mutex;
 
-use crate::workspace::checkout::Checkout;
-use crate::workspace::tree::{Changes, Entry, Kind, Tree};
-
-/// The names of the directories in which a project has its installed dependencies.
-const DEPENDENCIES: [&str; 2] = [".venv", "node_modules"];
+use super::site::Site;
+use crate::workspace::mask::Project;
+use crate::workspace::tree::{Changes, Tree};
 
 /// Maximum length of a command. Linux limits one argument to 128 KiB.
 const COMMAND_BYTES_MAX: usize = 100_000;
@@ -55,17 +51,18 @@ pub(super) struct Bash {
 pub(super) struct Shell {
     /// The limits and permissions of commands.
     settings: Program,
-    /// The directories of installed dependencies, which are linked into every copy and can only be read.
-    dependencies: Vec<PathBuf>,
+    pub(super) project: Arc<Project>,
     programs: Arc<dyn WorkspacePrograms>,
     /// The directory of the last command. A call takes it out, so one that is cut off leaves nothing behind.
-    checkout: Mutex<Option<Checkout>>,
+    site: Mutex<Option<Site>>,
+    /// Whether commands may have run on this copy before.
+    is_used: AtomicBool,
 }
 
 /// A program with the directory that lives as long as it does.
-struct InCheckout {
+struct AtSite {
     process: Box<dyn Process>,
-    _checkout: Checkout,
+    _site: Site,
 }
 
 /// The start and the end of a command's output.
@@ -83,30 +80,28 @@ impl Bash {
 }
 
 impl Shell {
-    pub(super) fn new(commands: Commands, programs: Arc<dyn WorkspacePrograms>) -> Self {
-        let dependencies = commands
-            .origin
-            .iter()
-            .flat_map(|origin| DEPENDENCIES.map(|name| origin.join(name)));
-        // A link would open whatever it points to.
-        let is_directory = |path: &PathBuf| path.symlink_metadata().is_ok_and(|about| about.is_dir());
+    pub(super) fn new(project: Project, programs: Arc<dyn WorkspacePrograms>) -> Self {
         Self {
-            dependencies: dependencies.filter(is_directory).collect(),
-            settings: commands
+            settings: project
+                .commands
                 .bash
+                .clone()
                 .unwrap_or_else(|| Program::new(vec![BASH.to_owned()])),
+            project: Arc::new(project),
+            is_used: AtomicBool::default(),
             programs,
-            checkout: Mutex::default(),
+            site: Mutex::default(),
         }
     }
 
     /// Returns a shell with the same settings and its own directory.
-    pub(super) fn another(&self) -> Self {
+    pub(super) fn another(&self, is_used: bool) -> Self {
         Self {
+            is_used: is_used.into(),
             settings: self.settings.clone(),
-            dependencies: self.dependencies.clone(),
+            project: Arc::clone(&self.project),
             programs: Arc::clone(&self.programs),
-            checkout: Mutex::default(),
+            site: Mutex::default(),
         }
     }
 
@@ -131,45 +126,43 @@ impl Shell {
             .unwrap_or(SECONDS_DEFAULT);
         let seconds = seconds.min(self.settings.seconds_max);
         let (shell, kept, tree) = (
-            self.another(),
-            self.checkout.lock().await.take(),
+            self.another(self.is_used.swap(true, Ordering::Relaxed)),
+            self.site.lock().await.take(),
             Arc::clone(&files),
         );
-        let (mut process, mut checkout) =
+        let (mut process, mut site) =
             blocking(move || shell.start_command(call.command, kept, &tree)).await?;
         let mut output = Output::default();
         let ended =
             tokio::time::timeout(Duration::from_secs(seconds.into()), output.collect(&mut *process)).await;
         let ended = ended.unwrap_or_else(|_| Err(format!("killed after {seconds} s; see `timeout_seconds`")));
         drop(process);
-        let (checkout, text, changes) = blocking(move || {
-            let (text, changes) = (output.text(&checkout), checkout.read());
-            Ok((checkout, text, changes))
+        let (mut site, text, changes) = blocking(move || {
+            let text = site.with_relative_paths(output.text(), &files);
+            let changes = site.changes();
+            Ok((site, text, changes))
         })
         .await?;
         let end = ended.clone().err().unwrap_or_else(|| "exit code 0".to_owned());
-        let mut changes = changes.map_err(|problem| {
+        let changes = changes.map_err(|problem| {
             format!(
                 "{text}[{end}]\n[its changes were discarded: {problem}; list generated files in `.gitignore`]"
             )
         })?;
-        *self.checkout.lock().await = Some(checkout);
-        if !self.settings.may.attributes {
-            restore_kinds(&mut changes, &files);
-        }
-        let text = format!("{text}[{end}]{}", summary(&changes));
+        let text = format!("{text}[{end}]{}{}", summary(&changes), site.notes(ended.is_err()));
+        *self.site.lock().await = Some(site);
         Ok((if ended.is_ok() { Ok(text) } else { Err(text) }, changes))
     }
 
     fn start_command(
         &self,
         command: String,
-        kept: Option<Checkout>,
+        kept: Option<Site>,
         files: &Tree,
-    ) -> Result<(Box<dyn Process>, Checkout), String> {
+    ) -> Result<(Box<dyn Process>, Site), String> {
         // An ignored file may be in the way in the old directory.
-        let kept = kept.and_then(|checkout| checkout.write(files).ok());
-        let checkout = kept
+        let kept = kept.and_then(|site| site.update(files).ok());
+        let mut site = kept
             .map_or_else(|| self.check_out(files), Ok)
             .map_err(|failure| failure.detail)?;
         if !self.programs.confines(&self.settings) {
@@ -178,18 +171,13 @@ impl Shell {
                     .to_owned(),
             );
         }
-        let mut program = self.with_dependencies(&self.settings);
+        let mut program = self.settings.clone();
         let script = format!(r#"cd "${VARIABLE}" && exec -a bash "$BASH" -c "$1" 2>&1"#);
         program
             .argv
             .extend(["-c".to_owned(), script, "bash".to_owned(), command]);
-        let process = self.programs.start_in(
-            checkout.path(),
-            &program,
-            &ProgramFiles::default(),
-            &variables(&checkout, files),
-        );
-        Ok((process.map_err(|failure| failure.detail)?, checkout))
+        let process = site.start(files, &program, &ProgramFiles::default(), &Variables::new());
+        Ok((process.map_err(|failure| failure.detail)?, site))
     }
 
     /// Starts a program with a directory of its own.
@@ -200,44 +188,20 @@ impl Shell {
         files: &ProgramFiles,
         own: &Variables,
     ) -> Result<Box<dyn Process>, AgentFailure> {
-        let checkout = self.check_out(tree)?;
-        let variables = [own.clone(), variables(&checkout, tree)].concat();
-        Ok(Box::new(InCheckout {
-            process: self.programs.start_in(
-                checkout.path(),
-                &self.with_dependencies(program),
-                files,
-                &variables,
-            )?,
-            _checkout: checkout,
-        }))
+        let mut site = self.check_out(tree)?;
+        site.is_for_check = true;
+        let process = site.start(tree, program, files, own)?;
+        Ok(Box::new(AtSite { process, _site: site }))
     }
 
-    fn with_dependencies(&self, program: &Program) -> Program {
-        let mut program = program.clone();
-        program.may.read.extend_from_slice(&self.dependencies);
-        program
-    }
-
-    fn check_out(&self, files: &Tree) -> Result<Checkout, AgentFailure> {
-        let checkout = Checkout::new(self.programs.directory()?).write(files);
-        let checkout = checkout.map_err(|error| AgentFailure {
-            reason: ReasonCode::ProgramFailed,
-            detail: format!("cannot write a copy of the workspace: {error}"),
-            concerns_job: true,
-        })?;
-        for installed in &self.dependencies {
-            // The tree has no such name, because it is always ignored.
-            let _ = symlink(
-                installed,
-                checkout.path().join(installed.file_name().unwrap_or_default()),
-            );
-        }
-        Ok(checkout)
+    fn check_out(&self, files: &Tree) -> Result<Site, AgentFailure> {
+        let mut site = Site::new(Arc::clone(&self.project), Arc::clone(&self.programs), files)?;
+        site.is_reset = self.is_used.load(Ordering::Relaxed);
+        Ok(site)
     }
 }
 
-impl Process for InCheckout {
+impl Process for AtSite {
     fn exchange(&mut self, told: Told) -> BoxFuture<'_, Heard> {
         self.process.exchange(told)
     }
@@ -271,56 +235,13 @@ impl Output {
         }
     }
 
-    /// Returns the text with relative paths: the other tools take no absolute ones, and the directory differs after a resume.
-    fn text(mut self, checkout: &Checkout) -> String {
+    fn text(mut self) -> String {
         if self.omitted > 0 {
             self.start
                 .extend(format!("\n[cut: {} bytes]\n", self.omitted).bytes());
         }
         self.start.extend(self.end);
-        let mut text = String::from_utf8_lossy(&self.start).into_owned();
-        for path in checkout
-            .path()
-            .canonicalize()
-            .iter()
-            .map(|path| &**path)
-            .chain([checkout.path()])
-        {
-            text = text.replace(&*path.to_string_lossy(), ".");
-        }
-        text
-    }
-}
-
-fn variables(checkout: &Checkout, files: &Tree) -> Variables {
-    let (root, text) = (checkout.path(), |path: &Path| path.to_string_lossy().into_owned());
-    let mut variables = vec![
-        // Python takes a source file of the same size and second for unchanged, and would run the code before an edit.
-        ("PYTHONDONTWRITEBYTECODE".into(), "1".to_owned()),
-        (
-            "GIT_CEILING_DIRECTORIES".into(),
-            text(root.parent().unwrap_or(root)),
-        ),
-    ];
-    // With an editable install, tests would import the original code.
-    if files.0.contains_key("pyproject.toml") || files.0.contains_key("setup.py") {
-        let source = files.has_directory("src").then(|| root.join("src"));
-        variables.push(("PYTHONPATH".into(), text(source.as_deref().unwrap_or(root))));
-    }
-    variables
-}
-
-/// Corrects the modes that a command could not set: where `chmod` is ignored, `sed -i` would take a script's execute permission.
-fn restore_kinds(changes: &mut Changes, before: &Tree) {
-    for (path, entry) in changes {
-        let Some(new) = entry.as_mut().filter(|new| new.kind == Kind::File) else {
-            continue;
-        };
-        match before.0.get(path) {
-            Some(old) if old.kind == Kind::Executable => *new = Entry::new(old.kind, new.bytes.clone()),
-            None if new.bytes.starts_with(b"#!") => *new = Entry::created(new.bytes.clone()),
-            _ => {}
-        }
+        String::from_utf8_lossy(&self.start).into_owned()
     }
 }
 

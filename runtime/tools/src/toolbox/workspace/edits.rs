@@ -8,8 +8,8 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::toolbox::output::Capped;
+use crate::workspace::ignored::IgnoreRules;
 use crate::workspace::patch::patch;
-use crate::workspace::scan::would_ignore;
 use crate::workspace::tree::{Changes, DEPTH_MAX, Entry, Kind, Tree, check_file, is_git};
 
 /// Maximum length of a path, and of one name in it.
@@ -65,12 +65,12 @@ impl WriteFile {
     pub(super) const DESCRIPTION: &str =
         "Creates a file in the project, with its directories, or replaces all of its content.";
 
-    pub(super) fn work(self, files: &Tree) -> Result<(String, Changes), String> {
+    pub(super) fn work(self, files: &Tree, rules: &IgnoreRules) -> Result<(String, Changes), String> {
         let path = resolve(files, &self.path)?;
         let entry = match files.0.get(&path) {
-            None if would_ignore(files, &path) => {
+            None if rules.would_ignore(files, &path) => {
                 return Err(format!(
-                    "`{path}` is ignored, so it cannot be part of the change; write temporary files with `bash`"
+                    "`{path}` is ignored or named like a credential, so it cannot be part of the change; write temporary files with `bash`"
                 ));
             }
             None => Entry::created(self.content.into_bytes()),

@@ -1,0 +1,17 @@
+//! The address rules for servers.
+
+use anthill_text::network::NetworkRules;
+use reqwest::Url;
+
+/// Checks a URL by the rules of HTTP tools. `localhost` counts as the loopback address written out.
+pub(super) fn endpoint(text: &str, rules: &NetworkRules) -> Result<Url, String> {
+    let mut url = Url::parse(text).map_err(|error| format!("has an invalid `url`: {error}"))?;
+    if url.scheme() == "http" && url.host_str() == Some("localhost") {
+        let _ = url.set_host(Some("127.0.0.1"));
+    }
+    let refusal = rules.refusal_of_endpoint(&url);
+    refusal.map_or(Ok(url), |refusal| Err(format!("cannot be used: {refusal}")))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,244 @@
+//! A person's login to a server: the authorization code flow, with a redirect to this machine.
+
+use std::sync::Arc;
+
+use anthill_contracts::id::TenantId;
+use anthill_contracts::ports::clock::{Clock as _, SystemClock};
+use anthill_contracts::ports::control::{ControlChange, ControlSpace};
+use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::mcp::{McpServer, McpTransport};
+use anthill_contracts::ports::operations::AuditEntry;
+use anthill_contracts::ports::program::ProgramFiles;
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use reqwest::Url;
+use reqwest::header::{ACCEPT, WWW_AUTHENTICATE};
+use rmcp::transport::auth::{
+    AuthError, AuthorizationRequest, AuthorizationSession, CredentialStore as _, InMemoryCredentialStore,
+};
+use serde_json::json;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+
+use super::Client;
+use super::calls::describe;
+use super::http::cause;
+use super::launch::{Launched, launch};
+use super::oauth::{Authorizer, Login, RENEWAL_SECONDS, store_error};
+
+/// The most that is read of a browser's request.
+const REQUEST_BYTES_MAX: u64 = 64 * 1024;
+
+/// A login that waits for the user.
+pub struct PendingLogin {
+    authorizer: Arc<Authorizer>,
+    name: String,
+    session: AuthorizationSession,
+    store: InMemoryCredentialStore,
+    login: Login,
+    listener: TcpListener,
+}
+
+impl Client {
+    /// Starts a tenant's login to a server.
+    pub async fn login(&self, server: &McpServer, tenant: &TenantId) -> Result<PendingLogin, String> {
+        let (authorizer, probe) = self.authorizer(server, tenant)?;
+        if authorizer.settings.client_credentials {
+            return Err("it uses `clientCredentials`, which need no login".to_owned());
+        }
+        let response = probe.send().await.map_err(|error| cause(&error.without_url()))?;
+        let challenge = response
+            .headers()
+            .get(WWW_AUTHENTICATE)
+            .and_then(|value| value.to_str().ok());
+        let port = authorizer.settings.callback_port.unwrap_or(0);
+        let listener = TcpListener::bind(("127.0.0.1", port)).await;
+        let listener =
+            listener.map_err(|error| format!("cannot listen on its `callbackPort` {port}: {error}"))?;
+        PendingLogin::start(authorizer, &server.name, challenge, listener).await.map_err(|error| match error {
+            AuthError::RegistrationFailed(_) if response.status().is_success() => "the server does not require a login".to_owned(),
+            AuthError::RegistrationFailed(ref why) if !why.contains("scope") => format!("{error}; register a client with its provider and set `oauth.clientId`, or send a token in `headers`"),
+            _ => cause(&error),
+        })
+    }
+
+    /// Deletes a tenant's tokens for a server. Returns whether it had any.
+    pub async fn logout(&self, server: &McpServer, tenant: &TenantId) -> Result<bool, String> {
+        self.authorizer(server, tenant)?
+            .0
+            .replace(&server.name, None)
+            .await
+            .map_err(|error| cause(&error))
+    }
+
+    /// Also returns a request without a token, which the server answers with its challenge.
+    fn authorizer(
+        &self,
+        server: &McpServer,
+        tenant: &TenantId,
+    ) -> Result<(Arc<Authorizer>, reqwest::RequestBuilder), String> {
+        let is_remote = matches!(server.transport, McpTransport::Http { .. });
+        let launched = is_remote.then(|| launch(&self.ports, server, &ProgramFiles::default(), tenant));
+        let Some((Launched::Endpoint(client, config, Some(authorizer)), _)) =
+            launched.transpose().map_err(describe)?
+        else {
+            return Err("OAuth needs a server with a `url` and without an `Authorization` header".to_owned());
+        };
+        let probe = client
+            .post(&*config.uri)
+            .headers(config.custom_headers.into_iter().collect())
+            .header(ACCEPT, "application/json, text/event-stream")
+            .json(&json!({ "jsonrpc": "2.0", "id": 0, "method": "tools/list" }))
+            .timeout(std::time::Duration::from_secs(RENEWAL_SECONDS));
+        Ok((authorizer, probe))
+    }
+}
+
+impl PendingLogin {
+    async fn start(
+        authorizer: Arc<Authorizer>,
+        name: &str,
+        challenge: Option<&str>,
+        listener: TcpListener,
+    ) -> Result<Self, AuthError> {
+        let mut login = Login {
+            challenge: challenge.map(str::to_owned),
+            missing_scopes: authorizer.load().await?.1.missing_scopes,
+            ..Login::default()
+        };
+        let (mut manager, store) = authorizer.discover(challenge).await?;
+        let port = listener
+            .local_addr()
+            .map_err(|error| AuthError::InternalError(error.to_string()))?
+            .port();
+        let mut request = AuthorizationRequest::new(format!("http://localhost:{port}/callback"))
+            .with_initial_scope_selection();
+        request.scopes = authorizer.scopes(&manager, &login).await;
+        request.client_id.clone_from(&authorizer.settings.client_id);
+        request
+            .client_secret
+            .clone_from(&authorizer.settings.client_secret);
+        // The session would register a client too, but not reveal the secret that a refresh needs.
+        if request.client_id.is_none() {
+            let scopes: Vec<&str> = request.scopes.iter().map(String::as_str).collect();
+            let client = manager
+                .register_client("anthill", &request.redirect_uri, &scopes)
+                .await?;
+            login.client_secret.clone_from(&client.client_secret);
+            request.client_id = Some(client.client_id);
+            request.client_secret = client.client_secret;
+        }
+        let session = AuthorizationSession::new(manager, request)
+            .await
+            .map_err(|(_, error)| error)?;
+        Ok(Self {
+            authorizer,
+            name: name.to_owned(),
+            session,
+            store,
+            login,
+            listener,
+        })
+    }
+
+    /// Returns the page that the person has to open.
+    pub fn url(&self) -> &str {
+        &self.session.auth_url
+    }
+
+    /// Whether an address is where the browser has ended after this login.
+    pub fn is_redirect(&self, address: &str) -> bool {
+        parameter(address, "state") == parameter(self.url(), "state")
+    }
+
+    /// Waits until a browser on this machine returns, and returns the address that it has requested.
+    pub async fn redirect(&self) -> String {
+        // Browsers also open connections that they never use.
+        let mut requests = FuturesUnordered::new();
+        loop {
+            tokio::select! {
+                accepted = self.listener.accept() => requests.extend(accepted.map(|(stream, _)| self.respond(stream))),
+                Some(address) = requests.next() => if let Some(address) = address { return address },
+            }
+        }
+    }
+
+    async fn respond(&self, mut stream: TcpStream) -> Option<String> {
+        let mut lines = BufReader::new((&mut stream).take(REQUEST_BYTES_MAX)).lines();
+        let address = format!(
+            "http://localhost{}",
+            lines.next_line().await.ok()??.split(' ').nth(1)?
+        );
+        while !lines.next_line().await.ok()??.is_empty() {}
+        let is_awaited = self.is_redirect(&address);
+        let status = if is_awaited { "200 OK" } else { "404 Not Found" };
+        let response = format!(
+            "HTTP/1.0 {status}\r\ncontent-type: text/plain\r\n\r\nYou can close this page and return to the terminal.\n"
+        );
+        // The login does not depend on the page.
+        let _ = stream.write_all(response.as_bytes()).await;
+        is_awaited.then_some(address)
+    }
+
+    /// Exchanges the code in the browser's last address for tokens, and stores them.
+    pub async fn finish(mut self, address: &str) -> Result<(), String> {
+        if let Some(error) = parameter(address, "error_description").or_else(|| parameter(address, "error")) {
+            return Err(format!("the authorization server refused: {error}"));
+        }
+        let finishing = async {
+            self.session.handle_callback_url(address).await?;
+            self.login.credentials = self.store.load().await?;
+            self.authorizer.replace(&self.name, Some(&self.login)).await
+        };
+        finishing.await.map(drop).map_err(|error| cause(&error))
+    }
+}
+
+impl Authorizer {
+    /// Stores or deletes the login, with an entry in the audit log. Returns whether anything has changed.
+    async fn replace(&self, server: &str, login: Option<&Login>) -> Result<bool, AuthError> {
+        let caller = Caller {
+            tenant: Some(self.tenant.clone()),
+            ..Caller::owner()
+        };
+        loop {
+            let (version, _) = self.load().await?;
+            let (command, change) = match login {
+                Some(login) => (
+                    "mcp login",
+                    ControlChange::Swap(ControlSpace::McpLogins, self.row(version, login)),
+                ),
+                None if version == 0 => return Ok(false),
+                None => (
+                    "mcp logout",
+                    ControlChange::Remove(ControlSpace::McpLogins, self.row_name(), version),
+                ),
+            };
+            let entry = AuditEntry::new(
+                (&caller, SystemClock::new().now()),
+                command,
+                server,
+                AuditEntry::DONE,
+            );
+            if self
+                .control()
+                .await?
+                .record(entry, Some(change))
+                .await
+                .map_err(store_error)?
+            {
+                return Ok(true);
+            }
+        }
+    }
+}
+
+fn parameter(address: &str, name: &str) -> Option<String> {
+    Some(
+        Url::parse(address)
+            .ok()?
+            .query_pairs()
+            .find(|(key, _)| key == name)?
+            .1
+            .into_owned(),
+    )
+}

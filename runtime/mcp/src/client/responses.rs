@@ -1,0 +1,159 @@
+//! Reads imperfect responses as far as possible. rmcp would skip them, and their calls would wait for the timeout.
+
+use rmcp::ErrorData;
+use rmcp::model::{RequestId, ServerJsonRpcMessage, ServerResult};
+use serde_json::{Deserializer, Value, json};
+
+/// The keys of a response, as they are written.
+const KEYS: [&str; 4] = ["\"jsonrpc\"", "\"id\"", "\"result\"", "\"error\""];
+
+/// Returns the request that a message answers.
+pub(super) const fn answered(message: &ServerJsonRpcMessage) -> Option<&RequestId> {
+    match message {
+        ServerJsonRpcMessage::Response(response) => Some(&response.id),
+        ServerJsonRpcMessage::Error(error) => error.id.as_ref(),
+        _ => None,
+    }
+}
+
+/// Reads a text that is one message and nothing else. It can be a response only to one of the `pending` requests.
+pub(super) fn whole(text: &str, pending: &[RequestId]) -> Option<ServerJsonRpcMessage> {
+    let is_sound = |message: &ServerJsonRpcMessage| match message {
+        // rmcp drops the keys that it does not know.
+        ServerJsonRpcMessage::Response(response) if matches!(&response.result, ServerResult::CallToolResult(result) if result.content.is_empty()) => {
+            false
+        }
+        ServerJsonRpcMessage::Response(_) | ServerJsonRpcMessage::Error(_) => {
+            answered(message).is_some_and(|id| pending.contains(id))
+        }
+        _ => true,
+    };
+    serde_json::from_str(text)
+        .ok()
+        .filter(is_sound)
+        .or_else(|| repaired(serde_json::from_str(text).ok()?, pending))
+}
+
+/// Finds responses among other output, in batches and across lines. One that cannot be assigned fails all `pending` requests.
+pub(super) fn salvaged(mut text: &str, pending: &[RequestId]) -> Vec<ServerJsonRpcMessage> {
+    let mut found = Vec::new();
+    let mut problem = None;
+    while let Some(start) = text.find('{') {
+        let candidate = &text[start..];
+        // After other text, it may be a log of a message that belongs to another connection.
+        let is_prefixed = text[..start]
+            .trim_end_matches(['[', ',', ' '])
+            .ends_with(|last| last != '\n');
+        text = &candidate[1..];
+        if !KEYS.iter().any(|key| text.trim_start().starts_with(key)) {
+            continue;
+        }
+        let mut values = Deserializer::from_str(candidate).into_iter::<Value>();
+        match values.next() {
+            Some(Ok(value)) => {
+                text = &candidate[values.byte_offset()..];
+                if is_prefixed && !has_known_result(&value) {
+                    continue;
+                }
+                if !value["jsonrpc"].is_null()
+                    && value["id"].is_null()
+                    && (has_known_result(&value) || value["error"].is_object())
+                {
+                    problem = Some(format!(
+                        "it has no request ID: {}",
+                        value["error"]["message"].as_str().unwrap_or("it is a result")
+                    ));
+                }
+                found.extend(repaired(value, pending));
+            }
+            Some(Err(error)) => {
+                let length: usize = candidate
+                    .split_inclusive('\n')
+                    .take(error.line().max(1))
+                    .map(str::len)
+                    .sum();
+                let (broken, rest) = candidate.split_at(length);
+                text = rest;
+                if is_prefixed {
+                    continue;
+                }
+                let [has_version, _, has_result, has_error] = KEYS.map(|key| broken.contains(key));
+                let id = broken
+                    .split_once(KEYS[1])
+                    .and_then(|(_, rest)| rest.split([',', '}']).next());
+                let id = id.map(|id| id.trim_matches([':', '"', ' ', '\n']));
+                let concerned = pending.iter().filter(|known| {
+                    has_version
+                        && (has_result || has_error)
+                        && (id.is_none_or(|id| id == known.to_string())
+                            || !broken[1..].trim_start().starts_with(KEYS[0]))
+                });
+                found.extend(concerned.map(|id| invalid(id, &error.to_string())));
+            }
+            None => {}
+        }
+    }
+    let open = pending
+        .iter()
+        .filter(|id| !found.iter().any(|message| answered(message) == Some(id)));
+    let failures: Vec<_> = open
+        .filter_map(|id| Some(invalid(id, problem.as_ref()?)))
+        .collect();
+    found.extend(failures);
+    found
+}
+
+/// Returns the failure of a request whose outcome is unknown.
+pub(super) fn invalid(id: &RequestId, problem: &str) -> ServerJsonRpcMessage {
+    ServerJsonRpcMessage::error(
+        ErrorData::internal_error(format!("it sent an invalid response: {problem}"), None),
+        Some(id.clone()),
+    )
+}
+
+fn has_known_result(message: &Value) -> bool {
+    ["content", "structuredContent", "tools", "capabilities"]
+        .iter()
+        .any(|key| !message["result"][key].is_null())
+}
+
+fn repaired(mut value: Value, pending: &[RequestId]) -> Option<ServerJsonRpcMessage> {
+    let fields = value.as_object_mut()?;
+    fields.retain(|_, value| !value.is_null() && *value != false);
+    let is_bare = fields.len() == 2;
+    let id = pending
+        .iter()
+        .find(|id| value["id"].to_string().trim_matches('"') == id.to_string())?;
+    // A line of a log may have an `id` and a `result` too.
+    let has_known_part = value["error"]["code"].is_i64() || has_known_result(&value);
+    if !value["method"].is_null() || value["jsonrpc"].is_null() && !(is_bare && has_known_part) {
+        return None;
+    }
+    let mut result = value["result"].take();
+    if let Some(fields) = result.as_object()
+        && ![
+            "content",
+            "structuredContent",
+            "tools",
+            "capabilities",
+            "supportedVersions",
+            "inputRequests",
+        ]
+        .iter()
+        .any(|key| fields.contains_key(*key))
+        && fields
+            .keys()
+            .any(|key| !["_meta", "isError", "resultType", "requestState"].contains(&key.as_str()))
+    {
+        result["content"] = json!([{ "type": "text", "text": result.to_string() }]);
+    }
+    let message = match &value["error"] {
+        Value::Null if result.is_null() => return Some(invalid(id, "it has neither a result nor an error")),
+        Value::Null => json!({ "jsonrpc": "2.0", "id": id, "result": result }),
+        error => json!({ "jsonrpc": "2.0", "id": id, "error": error }),
+    };
+    Some(serde_json::from_value(message).unwrap_or_else(|_| invalid(id, &value["error"].to_string())))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,253 @@
+//! Changes the modes, owners and times of a program's own files on its behalf.
+//!
+//! Landlock does not restrict these calls, and a filter cannot see which file they name. So the kernel passes each call to this
+//! process, which opens the file, checks where it is, and changes the open file. The call itself never continues, so the program
+//! cannot swap the path after the check. Unlike read-only mounts, this needs no namespace and works in containers.
+
+use std::ffi::{CStr, OsStr};
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, Timespec, Timestamps, UTIME_NOW};
+use rustix::io::Errno;
+use seccompy::SeccompNotif;
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+use tokio::task::JoinSet;
+
+use super::filter;
+
+/// How a call names its file. The new values follow these arguments.
+#[derive(Clone, Copy)]
+enum Naming {
+    Descriptor,
+    /// A path, with the flags that the call implies.
+    #[cfg(target_arch = "x86_64")]
+    Path(AtFlags),
+    /// A directory and a path, with the position of the argument that has flags.
+    At(Option<usize>),
+}
+
+/// What a call changes.
+#[derive(Clone, Copy)]
+enum Change {
+    Mode,
+    Owner,
+    /// With the nanoseconds in one unit of a time's fraction, if times have one.
+    Times(Option<i64>),
+}
+
+const CALLS: &[(libc::c_long, Naming, Change)] = &[
+    (libc::SYS_fchmod, Naming::Descriptor, Change::Mode),
+    (libc::SYS_fchmodat, Naming::At(None), Change::Mode),
+    // `fchmodat2` has this number on all machines.
+    (452, Naming::At(Some(3)), Change::Mode),
+    (libc::SYS_fchown, Naming::Descriptor, Change::Owner),
+    (libc::SYS_fchownat, Naming::At(Some(4)), Change::Owner),
+    (libc::SYS_utimensat, Naming::At(Some(3)), Change::Times(Some(1))),
+    #[cfg(target_arch = "x86_64")]
+    (libc::SYS_chmod, Naming::Path(AtFlags::empty()), Change::Mode),
+    #[cfg(target_arch = "x86_64")]
+    (libc::SYS_chown, Naming::Path(AtFlags::empty()), Change::Owner),
+    #[cfg(target_arch = "x86_64")]
+    (
+        libc::SYS_lchown,
+        Naming::Path(AtFlags::SYMLINK_NOFOLLOW),
+        Change::Owner,
+    ),
+    #[cfg(target_arch = "x86_64")]
+    (libc::SYS_futimesat, Naming::At(None), Change::Times(Some(1000))),
+    #[cfg(target_arch = "x86_64")]
+    (
+        libc::SYS_utimes,
+        Naming::Path(AtFlags::empty()),
+        Change::Times(Some(1000)),
+    ),
+    #[cfg(target_arch = "x86_64")]
+    (
+        libc::SYS_utime,
+        Naming::Path(AtFlags::empty()),
+        Change::Times(None),
+    ),
+];
+
+/// Receives the calls of one program.
+pub(super) struct AttributeBroker {
+    listener: OwnedFd,
+    /// The directories in which the program may write.
+    writable: Vec<PathBuf>,
+}
+
+impl AttributeBroker {
+    /// Intercepts the calls of this thread and of what it starts. Returns `None` where the kernel can only deny them.
+    pub(super) fn intercept(writable: Vec<PathBuf>) -> io::Result<Option<Self>> {
+        let listener = filter::intercept(CALLS.iter().map(|(number, ..)| *number))?;
+        Ok(listener.map(|listener| Self { listener, writable }))
+    }
+
+    /// Serves calls on the current runtime until `tasks` is dropped.
+    pub(super) fn serve(self, tasks: &mut JoinSet<()>) -> io::Result<()> {
+        #[expect(
+            deprecated,
+            reason = "it is unsound only for a descriptor that its value does not own"
+        )]
+        let listener = AsyncFd::with_interest(Arc::new(self.listener), Interest::READABLE)?;
+        let writable = Arc::new(self.writable);
+        tasks.spawn(async move {
+            while let Ok(mut ready) = listener.readable().await
+                && !ready.ready().is_read_closed()
+            {
+                let listener = Arc::clone(listener.get_ref());
+                let writable = Arc::clone(&writable);
+                match tokio::task::spawn_blocking(move || answer_next(&listener, &writable)).await {
+                    Ok(true) => {}
+                    Ok(false) => ready.clear_ready(),
+                    Err(_) => return,
+                }
+            }
+        });
+        Ok(())
+    }
+}
+
+/// Answers one waiting call. Returns `false` if there is none.
+fn answer_next(listener: &OwnedFd, writable: &[PathBuf]) -> bool {
+    let mut polled = [PollFd::new(listener, PollFlags::IN)];
+    let waiting = rustix::io::retry_on_intr(|| poll(&mut polled, Some(&Timespec::default())));
+    if waiting.is_err() || !polled[0].revents().contains(PollFlags::IN) {
+        return false;
+    }
+    // Receiving and responding fail if the caller was interrupted.
+    if let Ok(call) = seccompy::receive_notification(listener.as_raw_fd()) {
+        let response = match perform(&call, writable) {
+            Ok(()) => seccompy::return_syscall(call, 0),
+            Err(error) => {
+                let number = error.raw_os_error().unwrap_or(libc::EFAULT);
+                seccompy::fail_syscall(call, u16::try_from(number).unwrap_or(1))
+            }
+        };
+        let _ = seccompy::send_response(listener.as_raw_fd(), response);
+    }
+    true
+}
+
+fn perform(call: &SeccompNotif, writable: &[PathBuf]) -> io::Result<()> {
+    let known = CALLS
+        .iter()
+        .find(|(number, ..)| *number == libc::c_long::from(call.data.nr));
+    let &(_, naming, change) = known.ok_or(Errno::PERM)?;
+    let caller = Caller(format!("/proc/{}", call.pid).into());
+    let arguments = &call.data.args;
+    let descriptor = word(arguments[0]).cast_signed();
+    let (file, values) = match naming {
+        Naming::Descriptor => (caller.descriptor(descriptor)?, &arguments[1..]),
+        #[cfg(target_arch = "x86_64")]
+        Naming::Path(flags) => (caller.open(libc::AT_FDCWD, arguments[0], flags)?, &arguments[1..]),
+        // This is `futimens`.
+        Naming::At(_) if arguments[1] == 0 => (caller.descriptor(descriptor)?, &arguments[2..]),
+        Naming::At(flags) => {
+            let flags = AtFlags::from_bits_retain(flags.map_or(0, |position| word(arguments[position])));
+            (caller.open(descriptor, arguments[1], flags)?, &arguments[2..])
+        }
+    };
+    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
+    let real = fs::read_link(&path)?;
+    if !writable
+        .iter()
+        .flat_map(fs::canonicalize)
+        .any(|place| real.starts_with(place))
+    {
+        return Err(Errno::PERM.into());
+    }
+    match change {
+        Change::Mode if FileType::from_raw_mode(rustix::fs::fstat(&file)?.st_mode).is_symlink() => {
+            Err(Errno::NOTSUP.into())
+        }
+        Change::Mode => Ok(rustix::fs::chmod(path, Mode::from_raw_mode(word(values[0])))?),
+        Change::Owner => std::os::unix::fs::chown(path, Some(word(values[0])), Some(word(values[1]))),
+        Change::Times(unit) => Ok(rustix::fs::utimensat(
+            CWD,
+            path,
+            &caller.times(values[0], unit)?,
+            AtFlags::empty(),
+        )?),
+    }
+}
+
+#[expect(
+    clippy::cast_possible_truncation,
+    reason = "the kernel also ignores the upper half of such an argument"
+)]
+const fn word(argument: u64) -> u32 {
+    argument as u32
+}
+
+/// The directory in `/proc` of a thread that waits in a call.
+struct Caller(PathBuf);
+
+impl Caller {
+    const FLAGS: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
+
+    fn descriptor(&self, number: i32) -> Result<OwnedFd, Errno> {
+        let name = if number == libc::AT_FDCWD {
+            "cwd".to_owned()
+        } else {
+            format!("fd/{number}")
+        };
+        let opened = rustix::fs::open(self.0.join(name), Self::FLAGS, Mode::empty());
+        opened.map_err(|error| if error == Errno::NOENT { Errno::BADF } else { error })
+    }
+
+    /// Opens the file whose path is at `address` in the caller's memory.
+    fn open(&self, directory: i32, address: u64, flags: AtFlags) -> io::Result<OwnedFd> {
+        let mut bytes = [0; 4096];
+        let length = File::open(self.0.join("mem"))?.read_at(&mut bytes, address)?;
+        let text = CStr::from_bytes_until_nul(&bytes[..length]).map_err(|_| Errno::NAMETOOLONG)?;
+        let path = Path::new(OsStr::from_bytes(text.to_bytes()));
+        let directory = self.descriptor(if path.is_absolute() {
+            libc::AT_FDCWD
+        } else {
+            directory
+        })?;
+        if text.is_empty() && flags.contains(AtFlags::EMPTY_PATH) {
+            return Ok(directory);
+        }
+        // The C library implements `lchmod` with such a path.
+        let path = path
+            .strip_prefix("/proc/self")
+            .map_or_else(|_| path.to_owned(), |own| self.0.join(own));
+        let mut how = Self::FLAGS;
+        how.set(OFlags::NOFOLLOW, flags.contains(AtFlags::SYMLINK_NOFOLLOW));
+        Ok(rustix::fs::openat(directory, path, how, Mode::empty())?)
+    }
+
+    fn times(&self, address: u64, unit: Option<i64>) -> io::Result<Timestamps> {
+        let time = |index: u64| -> io::Result<Timespec> {
+            let number = |position: u64| {
+                let mut bytes = [0; 8];
+                File::open(self.0.join("mem"))?
+                    .read_exact_at(&mut bytes, address.saturating_add(8 * position))?;
+                io::Result::Ok(i64::from_ne_bytes(bytes))
+            };
+            let (seconds, fraction) = match unit {
+                _ if address == 0 => (0, UTIME_NOW),
+                Some(unit) => (number(2 * index)?, number(2 * index + 1)?.saturating_mul(unit)),
+                None => (number(index)?, 0),
+            };
+            Ok(Timespec {
+                tv_sec: seconds,
+                tv_nsec: fraction,
+            })
+        };
+        Ok(Timestamps {
+            last_access: time(0)?,
+            last_modification: time(1)?,
+        })
+    }
+}

@@ -1,0 +1,272 @@
+//! The view of a workspace's program: a file system, processes and a network of its own, with the copy at the project's path.
+//!
+//! This module plans the view. A [launcher](super::launcher) creates the namespaces, and their [first process](init) makes the
+//! [mounts] and starts the program. Bubblewrap was rejected because it is a second program to install, and the versions of
+//! current distributions cannot mount overlays.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use anthill_contracts::ports::program::Permits;
+use anthill_contracts::ports::workspace::View;
+use serde::{Deserialize, Serialize};
+use tokio::process::Command;
+
+use super::launcher::{Launcher, unsupported};
+use super::{Places, Sandbox, Spawner, has_host_list, inherited, outermost, runtimes};
+use crate::PRIVATE;
+
+pub(super) mod init;
+mod mounts;
+
+/// The devices that every program expects. `/dev/tty` is never the user's terminal, because a view has its own session.
+const DEVICES: [&str; 6] = [
+    "/dev/full",
+    "/dev/null",
+    "/dev/random",
+    "/dev/tty",
+    "/dev/urandom",
+    "/dev/zero",
+];
+
+/// Toolchains and dependencies that are installed outside a project: the project's manifest, the variable that names the
+/// directory, its default in the home directory, and the parts of it that hold no credentials.
+const STORES: [(&str, &str, &str, &[&str]); 5] = [
+    (
+        "Cargo.toml",
+        "RUSTUP_HOME",
+        ".rustup",
+        &["settings.toml", "toolchains"],
+    ),
+    ("Cargo.toml", "CARGO_HOME", ".cargo", &["git", "registry"]),
+    ("go.mod", "GOPATH", "go", &["pkg/mod"]),
+    (
+        "package.json",
+        "COREPACK_HOME",
+        ".cache/node/corepack",
+        &["lastKnownGood.json", "v1"],
+    ),
+    ("pom.xml", "MAVEN_USER_HOME", ".m2", &["repository", "wrapper"]),
+];
+
+/// What the launcher needs to know.
+#[derive(Serialize, Deserialize)]
+struct Plan {
+    view: View,
+    may: Permits,
+    /// By their paths in the view, so that each follows those above it.
+    mounts: BTreeMap<PathBuf, Mount>,
+    /// The symbolic links that lead to mounts, with their targets.
+    links: BTreeMap<PathBuf, PathBuf>,
+    current_dir: PathBuf,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Mount {
+    /// The machine's file or directory of the same path.
+    ReadOnly,
+    Writable(PathBuf),
+    Project,
+    /// An empty directory that hides what is there.
+    Empty,
+}
+
+impl Sandbox {
+    /// Returns what starts a command in a view, and sets the variables that name places in it. `variable` reads this process's own.
+    pub(crate) fn in_view(
+        &self,
+        view: &View,
+        (may, places): (&Permits, &Places<'_>),
+        command: &mut Command,
+        variable: impl Fn(&str) -> Option<PathBuf>,
+    ) -> io::Result<Spawner> {
+        self.holds(may).check(may.strict)?;
+        let (mut named, executables) = self.readable(view, (may, places), command, variable);
+        let mut read = outermost(named.iter().cloned());
+        read.retain(|path| !path.starts_with(&view.path) && !path.starts_with(&self.hidden));
+        let is_read = |path: &Path| read.iter().any(|place| path.starts_with(place));
+        let is_free =
+            |path: &Path| path.parent().is_some() && !is_read(path) && !path.starts_with(&view.path);
+        if let Some(taken) = ["/tmp", "/dev/shm"].iter().find(|path| !is_free(path.as_ref())) {
+            return Err(unsupported(format!("`may.read` or the input covers `{taken}`")));
+        }
+        let temporary = Path::new("/tmp");
+        let home = self
+            .home
+            .as_deref()
+            .filter(|home| is_free(home))
+            .unwrap_or(temporary);
+        let mut mounts: BTreeMap<PathBuf, Mount> =
+            read.iter().map(|path| (path.clone(), Mount::ReadOnly)).collect();
+        for (index, path) in [home, temporary, "/var/tmp".as_ref(), "/dev/shm".as_ref()]
+            .into_iter()
+            .enumerate()
+        {
+            let source = view.state.join(PRIVATE).join(index.to_string());
+            fs::create_dir_all(&source)?;
+            // An earlier command may have locked it.
+            fs::set_permissions(
+                &source,
+                fs::Permissions::from_mode(if index == 0 { 0o700 } else { 0o1777 }),
+            )?;
+            mounts.extend(is_free(path).then(|| (path.to_owned(), Mount::Writable(source))));
+        }
+        if is_read(&self.hidden) && !self.hidden.starts_with(&view.path) {
+            mounts.insert(self.hidden.clone(), Mount::Empty);
+        }
+        mounts.insert(view.path.clone(), Mount::Project);
+        // The data directory is often in the project, where it should not appear without need.
+        let mut current_dir = temporary.to_owned();
+        if runtimes::entries(places.bundle).next().is_some() {
+            current_dir = fs::canonicalize(places.bundle)?;
+            mounts.insert(current_dir.clone(), Mount::ReadOnly);
+            named.push(places.bundle.to_owned());
+        }
+        let mut links = self.ground_links.clone();
+        for path in named
+            .iter()
+            .chain(&executables)
+            .filter(|path| !self.ground_names.contains(path))
+        {
+            add_links(path, &mut links);
+        }
+        links.retain(|link, _| is_free(link) && !link.starts_with("/proc"));
+        for (name, value) in [("HOME", home), ("TMPDIR", temporary)] {
+            command.env(name, value);
+        }
+
+        Plan {
+            view: view.clone(),
+            may: may.clone(),
+            mounts,
+            links,
+            current_dir,
+        }
+        .spawner()
+    }
+
+    /// Returns the places that a program in a view may read, as it names them, and its interpreters.
+    fn readable(
+        &self,
+        view: &View,
+        (may, places): (&Permits, &Places<'_>),
+        command: &mut Command,
+        variable: impl Fn(&str) -> Option<PathBuf>,
+    ) -> (Vec<PathBuf>, Vec<PathBuf>) {
+        let mut named = self.ground_names.clone();
+        named.extend(DEVICES.map(PathBuf::from));
+        named.extend(may.read.iter().cloned());
+        let mut executables = places.executables.to_vec();
+        if view.path != view.files {
+            let environments = runtimes::entries(&view.path).filter(|root| runtimes::is_environment(root));
+            executables.extend(environments.map(|root| root.join("bin/python")));
+            named.extend(inherited(&view.path));
+            // The project's own links could lead anywhere.
+            for (folder, needs) in self
+                .linked
+                .iter()
+                .filter(|(folder, _)| !folder.starts_with(&view.path))
+            {
+                named.extend_from_slice(needs.get_or_init(|| runtimes::behind(folder)));
+            }
+            named.extend(self.stores(&view.path, command, &variable));
+        }
+        named.extend(
+            self.grants(
+                may,
+                &Places {
+                    executables: &executables,
+                    ..*places
+                },
+            )
+            .read,
+        );
+        named.retain(|path| !path.starts_with("/proc"));
+        (named, executables)
+    }
+
+    /// Returns the readable parts of the [`STORES`] that a project uses, and points the command at them.
+    fn stores(
+        &self,
+        project: &Path,
+        command: &mut Command,
+        variable: impl Fn(&str) -> Option<PathBuf>,
+    ) -> Vec<PathBuf> {
+        let mut read = Vec::new();
+        for (_, name, default, parts) in STORES
+            .iter()
+            .filter(|(manifest, ..)| project.join(manifest).exists())
+        {
+            let root = variable(name).or_else(|| Some(self.home.as_ref()?.join(default)));
+            if let Some(root) = root.filter(|root| root.is_absolute() && root.is_dir()) {
+                read.extend(parts.iter().map(|part| root.join(part)));
+                command.env(name, root);
+            }
+        }
+        read
+    }
+}
+
+impl Plan {
+    fn spawner(&self) -> io::Result<Spawner> {
+        let plan = serde_json::to_string(self).map_err(unsupported)?;
+        let launcher = Launcher::of_view(plan, has_host_list(&self.may));
+        let launcher = launcher.ok_or_else(|| unsupported("this application cannot act as a launcher"))?;
+        Ok(Spawner {
+            launcher: Some(launcher),
+            ..Spawner::default()
+        })
+    }
+}
+
+/// Adds the symbolic links that are followed on the way to a path.
+pub(super) fn add_links(path: &Path, links: &mut BTreeMap<PathBuf, PathBuf>) {
+    for step in path.ancestors() {
+        let Ok(target) = fs::read_link(step) else { continue };
+        let Some(Ok(parent)) = step.parent().map(fs::canonicalize) else {
+            continue;
+        };
+        if links
+            .insert(parent.join(step.file_name().unwrap_or_default()), target.clone())
+            .is_none()
+        {
+            add_links(&parent.join(target), links);
+        }
+    }
+}
+
+/// Checks that this machine can give a workspace's programs a view, by running an empty program in one.
+pub fn check_views() -> io::Result<()> {
+    let directory = tempfile::tempdir()?;
+    let root = fs::canonicalize(directory.path())?;
+    let [files, state, path, mask, hidden] =
+        ["files", "state", "project", "mask", "hidden"].map(|name| root.join(name));
+    [&files, &state, &path, &mask, &hidden]
+        .into_iter()
+        .try_for_each(fs::create_dir)?;
+    let places = Places {
+        bundle: &hidden,
+        scratch: &hidden,
+        workspace: None,
+        executables: &[],
+    };
+    let view = View {
+        files,
+        state,
+        path,
+        mask: Some(mask),
+    };
+    let sandbox = Sandbox::new(None, None, &hidden)?;
+    let spawner = sandbox.in_view(
+        &view,
+        (&Permits::default(), &places),
+        &mut Command::new("sh"),
+        |_| None,
+    )?;
+    let checked = spawner.launcher.map_or(Ok(()), |launcher| launcher.check());
+    crate::scratch::remove_all(&directory.keep());
+    checked
+}

@@ -1,0 +1,169 @@
+//! The two launcher processes of a view. A process cannot enter a PID namespace itself, so the outer one creates the namespaces
+//! and starts the inner one as their first process. When that one ends, the kernel kills all others in the view.
+
+use std::ffi::OsString;
+use std::fs;
+use std::io;
+use std::net::TcpListener;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::process::{Child, Command, ExitCode};
+
+use landlock::{
+    ABI, Access as _, AccessFs, Ruleset, RulesetAttr as _, RulesetCreatedAttr as _, RulesetError, Scope,
+    path_beneath_rules,
+};
+use rustix::process::{self, DumpableBehavior, Pid, Signal, WaitOptions};
+use rustix::thread::{self, CapabilitySet, CapabilitySets, UnshareFlags};
+
+use super::{DEVICES, Plan, mounts};
+use crate::sandbox::filter::Filter;
+use crate::sandbox::launcher::{FLAG, prepare};
+use crate::sandbox::{KEEPS_SIGNALS, has_host_list, namespace};
+use crate::spawn::until_free;
+
+/// The second argument of the inner process. The plan and the paths of the machine's sockets follow.
+pub(in crate::sandbox) const INNER: &str = "init";
+
+/// What the superuser keeps, so that tests behave as they do outside. Read-only mounts and the namespaces bound them.
+const KEPT: CapabilitySet = CapabilitySet::CHOWN
+    .union(CapabilitySet::DAC_OVERRIDE)
+    .union(CapabilitySet::FOWNER)
+    .union(CapabilitySet::FSETID)
+    .union(CapabilitySet::KILL)
+    .union(CapabilitySet::NET_BIND_SERVICE)
+    .union(CapabilitySet::SETGID)
+    .union(CapabilitySet::SETUID);
+
+/// Creates the namespaces, and starts the inner process in them.
+pub(in crate::sandbox) fn outer(text: &OsString, program: &[OsString]) -> io::Result<Child> {
+    let plan: Plan = serde_json::from_slice(text.as_encoded_bytes())?;
+    let table = fs::read("/proc/net/unix").unwrap_or_default();
+    let table = String::from_utf8_lossy(&table);
+    let mut sockets: Vec<&str> = table
+        .lines()
+        .filter_map(|line| Some(&line[line.find(" /")? + 1..]))
+        .collect();
+    sockets.sort_unstable();
+    sockets.dedup();
+    let started = isolate(&plan).and_then(|()| {
+        Command::new("/proc/self/exe")
+            .args([FLAG, INNER])
+            .arg(text)
+            .arg(sockets.join("\n"))
+            .args(program)
+            .spawn()
+    });
+    started.map_err(|error| io::Error::other(format!("failed to create namespaces: {error}")))
+}
+
+fn isolate(plan: &Plan) -> io::Result<()> {
+    let flags = UnshareFlags::NEWNS | UnshareFlags::NEWPID | UnshareFlags::NEWIPC;
+    if namespace::unshare(flags).is_err() {
+        let user = process::geteuid().as_raw();
+        let group = process::getegid().as_raw();
+        namespace::unshare(flags | UnshareFlags::NEWUSER)?;
+        fs::write("/proc/self/setgroups", "deny")?;
+        fs::write("/proc/self/uid_map", format!("{user} {user} 1"))?;
+        fs::write("/proc/self/gid_map", format!("{group} {group} 1"))?;
+        // The inner process needs them for its mounts, and an overlay acts with the rights of its creator.
+        let sets = thread::capabilities(None)?;
+        thread::set_capabilities(
+            None,
+            CapabilitySets {
+                inheritable: sets.permitted,
+                ..sets
+            },
+        )?;
+        for capability in KEPT | CapabilitySet::SYS_ADMIN {
+            thread::configure_capability_in_ambient_set(capability, true)?;
+        }
+    }
+    // Shared memory that no process has attached would not be counted. Older kernels let only the superuser limit it.
+    let pages = (u64::from(plan.may.memory_mib) << 20) / rustix::param::page_size() as u64;
+    let _ = fs::write("/proc/sys/kernel/shmall", pages.to_string());
+    if !plan.may.network.is_open() {
+        namespace::unshare(UnshareFlags::NEWNET)?;
+        namespace::raise_loopback()?;
+    }
+    Ok(())
+}
+
+/// Builds the view, gives up its privileges and starts the program.
+pub(in crate::sandbox) fn inner(
+    plan: &OsString,
+    sockets: &OsString,
+    program: &[OsString],
+    channel: &UnixStream,
+) -> io::Result<Child> {
+    let plan: Plan = serde_json::from_slice(plan.as_encoded_bytes())?;
+    // An error with a number stands for the program's own failure to start.
+    confine(&plan, &sockets.to_string_lossy()).map_err(|error| io::Error::other(error.to_string()))?;
+    let listener = has_host_list(&plan.may)
+        .then(|| TcpListener::bind(crate::proxy::ADDRESS))
+        .transpose()?;
+    let mut command = prepare(program, listener, channel)?;
+    until_free(|| command.current_dir(&plan.current_dir).spawn())
+}
+
+fn confine(plan: &Plan, sockets: &str) -> io::Result<()> {
+    // Until `setsid`, killing the launcher's group reaches this process directly.
+    process::set_parent_process_death_signal(Some(Signal::KILL))?;
+    process::setsid()?;
+    let sockets: Vec<&Path> = sockets.lines().map(Path::new).collect();
+    let writable = mounts::enter(plan, &sockets)?;
+    crate::running::limit(process::getpid(), &plan.may);
+    let mut kept = thread::capabilities(None)?.permitted & KEPT;
+    if !process::geteuid().is_root() {
+        kept = CapabilitySet::empty();
+    }
+    thread::set_capabilities(
+        None,
+        CapabilitySets {
+            effective: kept,
+            permitted: kept,
+            inheritable: CapabilitySet::empty(),
+        },
+    )?;
+    // Otherwise `/proc/1/exe` would lead to a writable mount of this executable.
+    process::set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
+    let landlock = restrict(&writable).map_err(io::Error::other)?;
+    let mut families = vec![libc::AF_INET, libc::AF_INET6, libc::AF_NETLINK];
+    // The machine's network includes its abstract sockets, which only Landlock's scopes can close.
+    if !plan.may.network.is_open() || landlock >= KEEPS_SIGNALS {
+        families.push(libc::AF_UNIX);
+    }
+    Filter::of_view(&families)?.apply()
+}
+
+/// Closes what a read-only mount leaves writable: pipes, devices and, from Linux 7.1, sockets. Returns Landlock's version.
+fn restrict(writable: &[&Path]) -> Result<ABI, RulesetError> {
+    let access = AccessFs::from_write(ABI::V9);
+    let rules = Ruleset::default()
+        .handle_access(access)?
+        .scope(Scope::from_all(ABI::V9))?
+        .create()?;
+    let places = writable.iter().copied().chain(DEVICES.map(Path::new));
+    let rules = rules.add_rules(path_beneath_rules(
+        places,
+        access & !(AccessFs::MakeChar | AccessFs::MakeBlock),
+    ))?;
+    Ok(rules.restrict_self()?.landlock.into())
+}
+
+/// Reaps processes until this child has ended, and returns its status as a shell does.
+pub(in crate::sandbox) fn wait_for(child: &Child) -> io::Result<ExitCode> {
+    // The parent waits for the end of the socket that is standard input.
+    rustix::stdio::dup2_stdin(io::pipe()?.0)?;
+    loop {
+        let ended = rustix::io::retry_on_intr(|| process::wait(WaitOptions::empty()))?;
+        if let Some((_, status)) = ended.filter(|(id, _)| *id == Pid::from_child(child)) {
+            let code = status
+                .exit_status()
+                .or_else(|| Some(128 + status.terminating_signal()?));
+            return Ok(code
+                .and_then(|code| u8::try_from(code).ok())
+                .map_or(ExitCode::FAILURE, ExitCode::from));
+        }
+    }
+}
