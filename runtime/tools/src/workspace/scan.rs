@@ -11,6 +11,9 @@ use super::disk::Directory;
 use super::ignored::{IGNORE_FILE, IgnoreRules, is_private};
 use super::tree::{DEPTH_MAX, Tree, check_totals, is_git};
 
+/// The number of names from which two threads share a directory.
+const SHARED_NAMES_MIN: usize = 32;
+
 /// Most names that are searched for files that have moved.
 const SEARCHED_MAX: usize = 200_000;
 
@@ -37,10 +40,12 @@ struct Scan<'a> {
     before: &'a Seen,
     /// The latest time among its stamps. Clocks of file systems are coarse, so a file of that time may have changed unnoticed.
     latest: i128,
-    takes: &'a dyn Fn(&str, FileType) -> bool,
+    takes: &'a (dyn Fn(&str, FileType) -> bool + Sync),
     tracked: &'a BTreeSet<String>,
     found: Seen,
     bytes: usize,
+    /// Whether a second thread has a part of it.
+    is_shared: bool,
 }
 
 /// Reads the files below `root` that `takes` accepts. Those that have not changed since `before` are not read again.
@@ -48,7 +53,7 @@ pub(crate) fn scan(
     root: &Path,
     before: &Seen,
     (rules, tracked): (&IgnoreRules, &BTreeSet<String>),
-    takes: &dyn Fn(&str, FileType) -> bool,
+    takes: &(dyn Fn(&str, FileType) -> bool + Sync),
 ) -> Result<Seen, String> {
     let mut scan = Scan {
         before,
@@ -62,6 +67,7 @@ pub(crate) fn scan(
         tracked,
         found: Seen::default(),
         bytes: 0,
+        is_shared: false,
     };
     let root = Directory::open(root).map_err(|error| format!("expected a directory: {error}"))?;
     scan.directory(&root, "", rules)?;
@@ -166,14 +172,42 @@ impl Scan<'_> {
         if prefix.matches('/').count() > DEPTH_MAX {
             return Err(format!("`{prefix}` is more than {DEPTH_MAX} directories deep"));
         }
-        let names = names(directory).map_err(|error| format!("`{prefix}`: {error}"))?;
+        let mut names = names(directory).map_err(|error| format!("`{prefix}`: {error}"))?;
+        names.retain(|name| !is_git(name));
+        names.sort_unstable();
         let own = names.iter().find(|name| *name == IGNORE_FILE);
         let own = own.and_then(|name| directory.read(name).ok());
         let rules = outer.enter(prefix, own);
-        for name in names.iter().filter(|name| !is_git(name)) {
-            self.entry(directory, name, format!("{prefix}{name}").into(), &rules)?;
+        let visit = |scan: &mut Self, names: &[String]| {
+            names
+                .iter()
+                .try_for_each(|name| scan.entry(directory, name, format!("{prefix}{name}").into(), &rules))
+        };
+        if self.is_shared || names.len() < SHARED_NAMES_MIN {
+            return visit(self, &names);
         }
-        Ok(())
+        self.is_shared = true;
+        let mut other = Self {
+            found: Seen::default(),
+            bytes: 0,
+            ..*self
+        };
+        let (first, second) = names.split_at(names.len() / 2);
+        std::thread::scope(|scope| {
+            let thread = std::thread::Builder::new()
+                .spawn_scoped(scope, || visit(&mut other, second))
+                .map_err(|error| error.to_string())?;
+            visit(self, first)?;
+            thread
+                .join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        })?;
+        self.is_shared = false;
+        self.found.tree.0.extend(other.found.tree.0);
+        self.found.stamps.extend(other.found.stamps);
+        self.found.private.extend(other.found.private);
+        self.bytes += other.bytes;
+        check_totals(self.found.tree.0.len(), self.bytes)
     }
 
     fn entry(
