@@ -52,7 +52,7 @@ pub fn memo_key(
                 .as_bytes(),
         ));
     }
-    if role.spec.run != Run::Model {
+    if role.spec.run != Run::Model || spec.conversation.is_some() {
         return None;
     }
     if !role.spec.tools.is_empty() && matches!(input, MemoInput::Item(_)) {

@@ -13,6 +13,7 @@ use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::id::{ModelName, SignalId};
 use anthill_contracts::job::artifact::Violation;
+use anthill_contracts::job::conversation::TurnContext;
 use anthill_contracts::job::level::Level;
 use anthill_contracts::job::plan::{NodeKind, PlanNode};
 use anthill_contracts::job::protocol::EarlierEffect;
@@ -34,6 +35,7 @@ mod body;
 mod class;
 mod compaction;
 pub(crate) mod fence;
+mod history;
 mod signals;
 mod turns;
 
@@ -77,6 +79,8 @@ pub struct WorkOrder {
     pub is_of_map: bool,
     /// Whether free text precedes the answer, so that no schema can be enforced.
     pub thinks_aloud: bool,
+    /// The conversation of which the job is a turn.
+    pub conversation: Option<Arc<TurnContext>>,
 }
 
 /// What a prompt is made of, for people and for accounts.
@@ -135,6 +139,7 @@ impl WorkOrder {
             settings: role.spec.settings.or(spec.work.settings()),
             is_of_map: false,
             thinks_aloud: false,
+            conversation: spec.conversation.clone(),
         }
     }
 

@@ -3,6 +3,7 @@
 //! It may depend on `actors`, `knowledge` and the libraries below them, and knows no HTTP, SQL or prompts.
 
 pub mod choosing;
+pub mod conversation;
 pub mod forecast;
 pub mod lead;
 pub mod metrics;

@@ -6,6 +6,7 @@ mod cases;
 mod cli;
 mod cluster;
 mod compat;
+mod conversations;
 mod counterparts;
 mod effects;
 mod evals;

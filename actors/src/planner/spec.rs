@@ -88,7 +88,7 @@ fn texts(spec: &JobSpec, is_for_workers: bool) -> Result<(), UserError> {
             "goal is empty: describe what you want, usually as a question",
         ));
     }
-    let most = if is_for_workers {
+    let most = if is_for_workers || spec.conversation.is_some() {
         JobSpec::MESSAGE_BYTES_MAX
     } else {
         JobSpec::GOAL_BYTES_MAX

@@ -21,6 +21,7 @@ use minijinja::value::Serde;
 use minijinja::{Value, context};
 use serde_json::Value as Json;
 
+use super::history::History;
 use super::turns::{self, Drafted, FenceNames};
 use super::{Manifest, Part, WorkOrder, body, compaction, fence, signals};
 use crate::plain::ROW;
@@ -48,6 +49,7 @@ pub struct Prompts {
     /// Estimated tokens of the tools that may be called.
     tools_tokens: u64,
     fence_names: FenceNames,
+    history: Option<Box<History>>,
 }
 
 impl Prompts {
@@ -71,6 +73,10 @@ impl Prompts {
         Ok(Self {
             first_turn: whole.map_err(refused)?,
             tools_tokens: order.tools.iter().map(tool_tokens).sum(),
+            history: order
+                .conversation
+                .as_deref()
+                .map(|context| Box::new(History::of(context))),
             order: Box::new(order),
             system,
             signals,
@@ -346,6 +352,13 @@ impl<'a> Draft<'a> {
             part("answer_schema", schema, 0),
             part("matter", matter - learned.min(matter), self.left_out()),
         ];
+        parts.extend(prompts.history.iter().map(|history| {
+            part(
+                "history",
+                usual_tokens(history.bytes) + MESSAGE_TOKENS * history.messages.len() as u64,
+                0,
+            )
+        }));
         if self.folded > 0 {
             parts.push(part("recap", usual_tokens(turns::RECAP.len()), 0));
         }
@@ -374,6 +387,8 @@ impl<'a> Draft<'a> {
         if self.folded > 0 {
             first.push_str(turns::RECAP);
         }
+        let history = prompts.history.as_deref().cloned().unwrap_or_default();
+        first.insert_str(0, &history.preface);
         let mut later = self.later.into_iter().map(|drafted| drafted.message);
         for message in later.by_ref().take(self.folded) {
             turns::recount(&message, &mut first);
@@ -382,7 +397,12 @@ impl<'a> Draft<'a> {
             raw: None,
             model: order.model.clone(),
             system: prompts.system.clone(),
-            messages: std::iter::once(Message::user(first)).chain(later).collect(),
+            messages: history
+                .messages
+                .into_iter()
+                .chain([Message::user(first)])
+                .chain(later)
+                .collect(),
             tools: order.tools.clone(),
             answer_schema: prompts
                 .contract()
@@ -393,7 +413,7 @@ impl<'a> Draft<'a> {
             settings,
             hints: RequestHints {
                 continues: !order.tools.is_empty(),
-                shared_bytes: order.is_of_map.then(|| prompts.shared_bytes()),
+                shared_bytes: (order.is_of_map && prompts.history.is_none()).then(|| prompts.shared_bytes()),
                 folded_messages: self.folded,
                 ..RequestHints::default()
             },

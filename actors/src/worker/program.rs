@@ -191,6 +191,7 @@ pub(crate) fn begin_task((spec, node): (&JobSpec, &PlanNode), role: &ReadyRole) 
             .and_then(|text| text.strip_prefix(SUBTASK_HEADING))
             .map(str::to_owned),
         params: spec.all_params(),
+        conversation: spec.conversation.clone(),
         round: 0,
     }
 }

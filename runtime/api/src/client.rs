@@ -5,6 +5,7 @@
 //! that the daemon has given it; three more say that the daemon cannot be reached, is not trusted, or is not understood.
 
 mod bundles;
+mod conversation;
 mod events;
 mod exchange;
 mod issuer;
@@ -33,6 +34,7 @@ use knowledge::Knowledge;
 use operations::Operations;
 use uploads::Archives;
 
+pub use conversation::ConversationClient;
 pub use exchange::{cause_of, is_loopback};
 pub use issuer::{SignInEndpoints, Tokens, check_issuer, sign_in_endpoints, signing_keys};
 

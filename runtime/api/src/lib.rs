@@ -10,6 +10,7 @@ mod audit;
 mod bundles;
 mod calls;
 mod client;
+mod conversations;
 mod decode;
 mod endpoint;
 mod events;
@@ -45,8 +46,8 @@ mod wire;
 mod workers;
 
 pub use client::{
-    Address, Client, SignInEndpoints, Tokens, cause_of, check_issuer, is_loopback, sign_in_endpoints,
-    signing_keys,
+    Address, Client, ConversationClient, SignInEndpoints, Tokens, cause_of, check_issuer, is_loopback,
+    sign_in_endpoints, signing_keys,
 };
 pub use decode::Decode;
 pub use front::{Front, InProcess};

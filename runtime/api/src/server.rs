@@ -198,6 +198,7 @@ fn table() -> Vec<Route> {
         calls::routes(),
         artifacts::routes(),
         crate::tables::routes(),
+        crate::conversations::routes(),
         knowledge::routes(),
         mcp::routes(),
         workers::routes(),

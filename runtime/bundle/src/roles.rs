@@ -11,6 +11,7 @@ use anthill_contracts::job::bundle::{
     Bundle, CLAIM_TOOL, EVERY_TOOL, JSON, PARAMS, RoleInput, RoleSpec, Run, TEXT, role_of_tool,
 };
 use anthill_contracts::job::call::ARGUMENTS_BYTES_MAX;
+use anthill_contracts::job::conversation::CONVERSATION_TOOLS;
 use anthill_contracts::job::plan::{Plan, PlanNode, leave_out_calls, leave_out_questions, refuse_questions};
 use anthill_contracts::job::shape::{SELECTION, SelectionAnswer};
 use anthill_contracts::job::task::ReasonCode;
@@ -273,7 +274,11 @@ impl Roles {
     /// The tools that nodes of a plan may call.
     pub fn callable(&self) -> impl Iterator<Item = &ToolSpec> {
         let tools = self.tools.values();
-        let is_shared = |tool: &ToolSpec| tool.only_reads() && !CODE_TOOLS.contains(&tool.name.as_str());
+        let is_shared = |tool: &ToolSpec| {
+            tool.only_reads()
+                && !CODE_TOOLS.contains(&tool.name.as_str())
+                && !CONVERSATION_TOOLS.contains(&tool.name.as_str())
+        };
         tools.filter(move |tool| is_shared(tool) || self.bundle.tools.contains_key(&tool.name))
     }
 
@@ -474,6 +479,7 @@ pub(crate) fn named_only(bundle: &Bundle) -> impl Iterator<Item = &str> {
     let code = CODE_TOOLS
         .into_iter()
         .chain(LEAD_TOOLS)
+        .chain(CONVERSATION_TOOLS)
         .filter(|name| !bundle.tools.contains_key(*name));
     writes
         .map(|(name, _)| name.as_str())

@@ -41,3 +41,13 @@ fn drive(builder: &mut Builder, future: Pin<&mut dyn Future<Output = ()>>) -> Re
     });
     Ok(())
 }
+
+/// Returns the lines of standard input. A thread reads them, because the runtime would wait at its end for a read of its own.
+pub(crate) fn input_lines() -> tokio::sync::mpsc::Receiver<String> {
+    let (sender, lines) = tokio::sync::mpsc::channel(1);
+    let _ = std::thread::Builder::new().spawn(move || {
+        let mut lines = std::io::BufRead::split(std::io::stdin().lock(), b'\n').map_while(Result::ok);
+        lines.try_for_each(|line| sender.blocking_send(String::from_utf8_lossy(&line).trim_end().to_owned()))
+    });
+    lines
+}

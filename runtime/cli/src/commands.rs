@@ -9,6 +9,7 @@ mod backup;
 mod bench;
 mod bundle;
 mod calls;
+mod chat;
 mod completions;
 mod console;
 mod doctor;
@@ -173,6 +174,10 @@ pub struct Common {
 pub enum Command {
     /// Run a job to completion
     Run(RunArguments),
+    /// Talk to an agent, in a conversation that you can continue later
+    ///
+    /// Each line is a message. Ctrl-C stops a turn, and Ctrl-D leaves.
+    Chat(chat::ChatArguments),
     /// Show a job's plan and estimated cost without running it
     Plan(PlanArguments),
     /// Create a small example bundle and a job that is ready to run
@@ -1147,6 +1152,7 @@ pub fn perform(arguments: Arguments, console: &mut Console) -> Result<u8, Failur
         Command::Effect(command) => effect::perform(&common, command, console),
         Command::Policy(command) => policy::run(&common, &command, console),
         Command::Hold(command) => hold::perform(&common, command, console),
+        Command::Chat(arguments) => chat::chat(&common, arguments, console),
         Command::Artifact(command) => artifact::perform(&common, command, console),
         Command::Knowledge(command) => knowledge::perform(&common, command, console),
         Command::Mcp {

@@ -90,6 +90,11 @@ pub(crate) async fn colony(setting: &Setting, tenant: Option<TenantId>) -> Resul
     Ok(found.map(|found| found.client.colony(tenant)))
 }
 
+/// Returns the client of the daemon, if there is one.
+pub(crate) async fn client(setting: &Setting) -> Result<Option<Client>, UserError> {
+    Ok(find(setting).await?.map(|found| found.client))
+}
+
 /// Returns a one-time link into the console of the daemon, if there is one.
 pub(crate) async fn console_link(setting: &Setting) -> Result<Option<String>, UserError> {
     match find(setting).await? {

@@ -174,6 +174,10 @@ codes! {
     STEP_NOT_FOUND = "AH0407", 6, "no such step", "choose another task from `anthill job show JOB`";
     /// No such approval or effect.
     CALL_NOT_FOUND = "AH0408", 6, "no such approval or effect", "list them with `anthill approval list` or `anthill effect list`";
+    /// No such conversation.
+    CONVERSATION_NOT_FOUND = "AH0409", 6, "no such conversation", "check the key and the tenant, or start it with a message that has `settings`";
+    /// A conversation has rejected a message.
+    CONVERSATION_CLOSED = "AH0410", 1, "the conversation does not accept the message", "send it again when the cause has passed";
     /// The job failed.
     JOB_FAILED = "AH0501", 1, "the job failed", "see why with `anthill job show JOB`";
     /// The budget is used up; the result is partial.

@@ -8,6 +8,7 @@ pub mod chain;
 pub mod child;
 pub mod choice;
 pub mod comparison;
+pub mod conversation;
 pub mod coverage;
 pub mod document;
 pub mod event;

@@ -6,6 +6,7 @@ pub mod clock;
 pub mod cluster;
 pub mod colony;
 pub mod control;
+pub mod conversations;
 pub mod extractor;
 pub mod files;
 pub mod fleet;

@@ -53,6 +53,21 @@ const CALL_FILES: [(&str, &str); 3] = [
     ("roles/call.md", include_str!("../shipped/endpoint/roles/call.md")),
 ];
 
+/// The bundle that summarizes conversations.
+pub(crate) const SUMMARY: &str = "anthill-summary";
+
+const SUMMARY_FILES: [(&str, &str); 3] = [
+    (MANIFEST, include_str!("../shipped/summary/bundle.toml")),
+    (
+        "plans/default.toml",
+        include_str!("../shipped/summary/plans/default.toml"),
+    ),
+    (
+        "roles/summarize.md",
+        include_str!("../shipped/summary/roles/summarize.md"),
+    ),
+];
+
 const LESSONS_FILES: [(&str, &str); 5] = [
     (MANIFEST, include_str!("../shipped/lessons/bundle.toml")),
     (
@@ -178,6 +193,7 @@ struct Opened {
 fn built_in_files(name: &str) -> Option<&'static [(&'static str, &'static str)]> {
     match name {
         LESSONS => Some(&LESSONS_FILES),
+        SUMMARY => Some(&SUMMARY_FILES),
         CALL_BUNDLE => Some(&CALL_FILES),
         _ => None,
     }

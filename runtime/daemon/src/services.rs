@@ -9,6 +9,7 @@ pub mod bundles;
 mod call_spec;
 pub mod cluster;
 pub(crate) mod colony;
+pub(crate) mod conversations;
 mod effects;
 pub mod files;
 pub mod fleet;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::AgentFailure;
+use anthill_contracts::job::conversation::{Remember, Remind, SendMessage};
 use anthill_contracts::job::workspace::TOOLS;
 use anthill_contracts::ports::tool::{
     EffectClass, ToolCall, ToolContext, ToolOutput, ToolSpec, Toolbox, WriteOutcome, WriteStep,
@@ -28,6 +29,7 @@ use self::search::Search;
 use self::views::{View, Views};
 
 mod arguments;
+mod conversation;
 mod files;
 mod glob;
 mod grep;
@@ -99,6 +101,9 @@ impl StandardToolbox {
             Tool::new::<Search>(),
             Tool::new::<Grep>(),
             Tool::new::<Glob>(),
+            Tool::new::<Remember>(),
+            Tool::new::<Remind>(),
+            Tool::new::<SendMessage>(),
         ];
         for tool in &tools {
             crate::metrics::tool_known(&tool.spec.name);

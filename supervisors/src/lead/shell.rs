@@ -24,6 +24,7 @@ use anthill_contracts::id::{JobId, NodeId, StepId};
 use anthill_contracts::job::artifact::ArtifactVersion;
 use anthill_contracts::job::budget::Limits;
 use anthill_contracts::job::bundle::{Bundle, BundleRef, RoleInput};
+use anthill_contracts::job::conversation::{REMEMBER, REMIND, SEND_MESSAGE};
 use anthill_contracts::job::coverage::Coverage;
 use anthill_contracts::job::document::{DocumentSlice, Passage};
 use anthill_contracts::job::event::JobEvent;
@@ -800,7 +801,14 @@ fn agent_ports(
             Arc::clone(&services.ports.toolbox),
         ))
     });
-    let is_offered = |tool: &&ToolSpec| workspace.is_some() || !TOOLS.contains(&tool.name.as_str());
+    let conversation = spec
+        .and_then(|spec| spec.conversation.as_ref())
+        .filter(|_| !arguments.job_id.is_child());
+    let is_offered = |tool: &&ToolSpec| match tool.name.as_str() {
+        REMEMBER | REMIND => conversation.is_some(),
+        SEND_MESSAGE => conversation.is_some_and(|context| !context.peers.is_empty()),
+        name => workspace.is_some() || !TOOLS.contains(&name),
+    };
     let tools = services.ports.tools.iter().filter(is_offered).cloned().collect();
     Ok(AgentPorts {
         workspace,

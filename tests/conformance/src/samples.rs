@@ -85,6 +85,7 @@ pub fn spec(tenant: &str) -> JobSpec {
         draft: false,
         workspace: None,
         rows: None,
+        conversation: None,
     }
 }
 

@@ -115,17 +115,20 @@ def team_files(spread: str, host: str) -> dict[str, str]:
 
 
 class Lab:
+    world_type = World
+
     def __init__(self, options: argparse.Namespace, stack: ExitStack) -> None:
         self.options = options
         self.folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         self.postgres = Postgres(options.postgres, self.folder / "pg", stack)
-        self.world = World()
+        self.world = self.world_type()
         self.set_aside = 0
         self.host = f"127.0.0.1:{self.world.server_port}"
         self.goals: dict[str, tuple[str, tuple[int, ...]]] = {}
         threading.Thread(target=self.world.serve_forever, daemon=True).start()
         files = {
             **FILES,
+            "chat.md": "---\ndescription: Chats.\ntools: [remind]\n---\nChat.",
             "policy.toml": '[[rules]]\nname = "a"\ntools = ["send"]\ndecision = "allow"',
         }
         for bundle, spread in ("local", "false"), ("spread", "true"):
@@ -141,6 +144,7 @@ class Lab:
     def cluster(self, nodes: int, slots: int, lease: str = "15s") -> Iterator[None]:
         config = (
             f'agents_max = {slots}\nbundles.local = "{self.folder}/local"\n'
+            f'bundles.chat = "{self.folder}/chat.md"\n'
             f'bundles.spread = "{self.folder}/spread"\n[cluster]\nlease = "{lease}"\n'
             f'[policy]\nfile = "{self.folder}/policy.toml"\n'
             '[models.providers.mock]\nkind = "openai"\nproxy = "none"\n'
@@ -152,13 +156,13 @@ class Lab:
         ) as self.nodes:
             yield
 
-    def ask(self, path: str, body: object = None) -> bytes:
+    def ask(self, path: str, body: object = None, of: str = "jobs") -> bytes:
         """Asks the first node that responds."""
         for node in self.nodes * 100:
             with suppress(ConnectionError):
-                return node.ask(node.port, f"/v1/jobs{path}", body)
+                return node.ask(node.port, f"/v1/{of}{path}", body)
             time.sleep(0.2)
-        return node.ask(node.port, f"/v1/jobs{path}", body)
+        return node.ask(node.port, f"/v1/{of}{path}", body)
 
     def submit(self, bundle: str, *shape: int, **budget: int) -> str:
         """Submits a team of sub-leads, specialists, entries, writes and a latency."""
@@ -300,9 +304,9 @@ class Lab:
         print(f"{self.set_aside} had been set aside, and were resumed")
 
 
-def main() -> None:
+def main(lab_type: type[Lab] = Lab, parts: tuple[str, ...] = PARTS) -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("parts", nargs="*", help=f"any of {', '.join(PARTS)}")
+    parser.add_argument("parts", nargs="*", help=f"any of {', '.join(parts)}")
     parser.add_argument("--anthill", default=f"{ROOT}/target/release/anthill")
     programs = max(Path("/usr/lib/postgresql").glob("*/bin"), default=None)
     parser.add_argument("--postgres", type=Path, default=programs)
@@ -310,8 +314,8 @@ def main() -> None:
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()
     with ExitStack() as stack:
-        lab = Lab(options, stack)
-        for part in options.parts or PARTS:
+        lab = lab_type(options, stack)
+        for part in options.parts or parts:
             getattr(lab, f"measure_{part}")()
 
 

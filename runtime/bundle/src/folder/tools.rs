@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anthill_contracts::job::bundle::{EVERY_TOOL, JSON, TEXT};
+use anthill_contracts::job::conversation::CONVERSATION_TOOLS;
 use anthill_contracts::job::wait::LEAD_TOOLS;
 use anthill_contracts::ports::program::{Permits, Program};
 use anthill_contracts::ports::tool::{EffectClass, HttpCall, HttpMethod, OwnTool, Repeats, Success, ToolRun};
@@ -250,7 +251,11 @@ impl Reader<'_> {
 
     fn own_tool(&mut self, name: &str, text: &str, file: &ToolFile) {
         let at = |key: &str| line_of(text, key);
-        if self.known.tools.contains(name) && !CODE_TOOLS.contains(&name) && !LEAD_TOOLS.contains(&name) {
+        if self.known.tools.contains(name)
+            && !CODE_TOOLS.contains(&name)
+            && !LEAD_TOOLS.contains(&name)
+            && !CONVERSATION_TOOLS.contains(&name)
+        {
             self.flaw(
                 0,
                 format!("`{name}` is the name of a built-in tool"),

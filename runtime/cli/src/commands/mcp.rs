@@ -67,7 +67,7 @@ pub(super) fn serve(common: &Common, tenant: Option<&TenantId>) -> Result<u8, Fa
 }
 
 /// Returns the colony of the daemon, after starting one if the data directory has none.
-async fn colony(
+pub(super) async fn colony(
     setting: &Setting,
     tenant: Option<&TenantId>,
     hosted: &mut Option<Daemon>,

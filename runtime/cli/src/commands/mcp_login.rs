@@ -127,14 +127,7 @@ async fn ask(login: &PendingLogin) -> String {
     );
     // The person can still open it.
     let _ = super::console::launch(login.url());
-    let (sender, mut lines) = tokio::sync::mpsc::channel(1);
-    // The runtime would wait at its end for a read of its own.
-    let _ = std::thread::Builder::new().spawn(move || {
-        std::io::stdin()
-            .lines()
-            .map_while(Result::ok)
-            .try_for_each(|line| sender.blocking_send(line))
-    });
+    let mut lines = blocking::input_lines();
     let pasted = async {
         loop {
             let line = lines.recv().await?;

@@ -85,7 +85,7 @@ pub(super) fn run(common: &Common, arguments: RunArguments, console: &mut Consol
 }
 
 /// Prints what the agent files that a job uses ask for and do not get.
-fn warn_about_agents(spec: &JobSpec) {
+pub(super) fn warn_about_agents(spec: &JobSpec) {
     let Ok(roles) = bundles::of_job(spec) else { return };
     let asking = planner::asking(spec, &roles);
     let edits = |role| roles.bundle().needs_workspace(role);

@@ -3,11 +3,14 @@
 //! The runtime begins with a [`Begin`]. The program asks, is answered, and ends with `finish` or `fail`. What it asks is
 //! reserved, paid, recorded and replayed as with any agent; an answer comes only when nothing else is asked.
 
+use std::sync::Arc;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::job::artifact::Violation;
+use crate::job::conversation::TurnContext;
 use crate::ports::model::{
     Effort, Image, LessonAnswer, Message, ModelReply, PassedFields, ProviderState, RawReply, RawRequest,
     StopReason, Temperature, ToolChoice,
@@ -81,6 +84,9 @@ pub struct BeginTask {
     pub params: Map<String, Value>,
     /// Work and review round, starting at 0.
     pub round: u32,
+    /// The conversation, if the job is a turn of one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub conversation: Option<Arc<TurnContext>>,
 }
 
 /// A tool that a program can call.

@@ -14,6 +14,7 @@ use serde_json::{Map, Value};
 use crate::id::{ModelName, TenantId};
 use crate::job::budget::{Limits, Millis};
 use crate::job::bundle::{BundleRef, RoleSpec};
+use crate::job::conversation::TurnContext;
 use crate::job::plan::Plan;
 use crate::job::rows::{self, RowsSpec, StoredTable};
 use crate::job::workspace::{self, WorkspaceSpec};
@@ -90,13 +91,13 @@ pub struct JobSpec {
     #[schemars(with = "Option<workspace::WorkspaceForm>")]
     pub workspace: Option<WorkspaceSpec>,
     /// A table to run one role on, row by row. The job yields the table with new columns.
-    #[serde(
-        default,
-        deserialize_with = "rows::deserialize",
-        skip_serializing_if = "Option::is_none"
-    )]
+    #[serde(default, deserialize_with = "rows::deserialize")]
     #[schemars(with = "Option<rows::RowsForm>")]
     pub rows: Option<Box<RowsSpec>>,
+    /// The conversation of which the job is a turn.
+    #[schemars(skip)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub conversation: Option<Arc<TurnContext>>,
 }
 
 impl JobSpec {

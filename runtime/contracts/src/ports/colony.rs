@@ -42,6 +42,7 @@ use crate::knowledge::verdict::{JobVerdict, VerdictResponse};
 use crate::ports::calls::{CallAudit, CallAuditQuery, CallFilter, CallView};
 use crate::ports::clock::Timestamp;
 use crate::ports::cluster::Resources;
+use crate::ports::conversations::Conversations;
 use crate::ports::fleet::FleetControl;
 use crate::ports::gateway::Gateway;
 use crate::ports::identity::{Caller, KeyControl};
@@ -118,6 +119,12 @@ pub trait ColonyGate: Send + Sync {
     /// Returns the reports that only a daemon has, as this caller may see them.
     fn inspection(&self, caller: &Caller) -> Result<Arc<dyn Inspection>, UserError> {
         let message = format!("this server has no such report for {}", caller.name);
+        Err(UserError::new(&crate::codes::REQUEST_INVALID, message))
+    }
+
+    /// Returns the conversations of the caller's tenant. Only a daemon has them.
+    fn conversations(&self, caller: &Caller) -> Result<Arc<dyn Conversations>, UserError> {
+        let message = format!("this server has no conversations for {}", caller.name);
         Err(UserError::new(&crate::codes::REQUEST_INVALID, message))
     }
 

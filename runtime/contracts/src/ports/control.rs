@@ -55,11 +55,19 @@ pub enum ControlSpace {
     Rollouts,
     /// OAuth tokens for MCP servers, by tenant and server.
     McpLogins,
+    /// The ID of each conversation, by tenant and hashed key.
+    Conversations,
+    /// The entries, message IDs and snapshots of conversations, by their IDs.
+    ConversationLogs,
+    /// The conversations that have work, by its due time.
+    ConversationWakes,
+    /// The notes of agents, by hashed end user and name.
+    UserNotes,
 }
 
 impl ControlSpace {
     /// Every space.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 24] = [
         Self::Keys,
         Self::Submissions,
         Self::Probes,
@@ -80,6 +88,10 @@ impl ControlSpace {
         Self::Schedules,
         Self::Rollouts,
         Self::McpLogins,
+        Self::Conversations,
+        Self::ConversationLogs,
+        Self::ConversationWakes,
+        Self::UserNotes,
     ];
 
     /// Whether nodes cache its rows. In a shared store, a write to such a space raises the control version in the same transaction.
@@ -119,6 +131,10 @@ impl ControlSpace {
             Self::Schedules => "schedules",
             Self::Rollouts => "rollouts",
             Self::McpLogins => "mcp_logins",
+            Self::Conversations => "conversations",
+            Self::ConversationLogs => "conversation_logs",
+            Self::ConversationWakes => "conversation_wakes",
+            Self::UserNotes => "user_notes",
         }
     }
 }

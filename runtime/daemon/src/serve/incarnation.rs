@@ -12,7 +12,7 @@
 //! |- incarnation: stores, then all that follows
 //! |  |- node (one_for_one): executor, knowledge, tenants
 //! |  `- services (one_for_one): probes, integrity, collector, fleet, census, budgets, levels, reflection, gateway,
-//! |     schedules, webhooks, rollouts
+//! |     schedules, webhooks, rollouts, conversations
 //! `- edge (one_for_one): socket, http
 //! ```
 
@@ -21,6 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use crate::services::conversations::ConversationService;
 use crate::services::holds::{HoldService, HoldServiceArguments};
 use crate::services::jobs::{JobService, JobServiceArguments};
 use crate::services::knowledge::{KnowledgeService, KnowledgeServiceArguments, Reflection};
@@ -281,15 +282,7 @@ impl Incarnation {
         shares.open_accounts(cluster, control, store).await?;
         shares.switch_drafts_of(&ground.policy);
         // Before any job resumes, so that held work stays held.
-        let holds = HoldService::open(HoldServiceArguments {
-            control: Arc::clone(&ground.control) as _,
-            holds: Arc::clone(&shares.holds),
-            levels: Arc::clone(&shares.levels),
-            jobs: jobs.clone(),
-            cluster: cluster.clone(),
-            clock: Arc::clone(&own.clock),
-        });
-        let holds = holds.await?;
+        let holds = holds(ground, parts, cluster).await?;
         let rollouts = rollouts(ground, parts, cluster).await?;
         let collector = collector(ground, config, parts, cluster);
         collector.serve();
@@ -314,7 +307,14 @@ impl Incarnation {
         };
         let gateway = inspector.gateway.clone();
         inspector.report_warnings().await;
+        let conversations = ConversationService::new(
+            Arc::clone(&ground.control) as _,
+            jobs.clone(),
+            cluster.clone(),
+            Arc::clone(&own.clock),
+        );
         ground.gate.open(LocalGate {
+            conversations: Arc::clone(&conversations),
             gateway: gateway.clone(),
             inspector: Arc::clone(&inspector),
             jobs: jobs.clone(),
@@ -336,7 +336,8 @@ impl Incarnation {
             .with("gateway", gateway.clone(), GatewayService::run)
             .with("schedules", inspector.schedules.clone(), Schedules::run)
             .with("webhooks", inspector.webhooks.clone(), Webhooks::run)
-            .with("rollouts", rollouts, Rollouts::run);
+            .with("rollouts", rollouts, Rollouts::run)
+            .with("conversations", conversations, ConversationService::run);
         if let Some(hashes) = hashes {
             services = services.with("settings", (cluster.clone(), hashes), settings::watch);
         }
@@ -463,6 +464,24 @@ fn services(
         .with("levels", rule, |(serve, shares, clock)| {
             degrade::regulate(serve, shares, clock)
         })
+}
+
+async fn holds(
+    ground: &Ground,
+    RuledParts {
+        own, shares, jobs, ..
+    }: &RuledParts,
+    cluster: &Cluster,
+) -> Result<HoldService, UserError> {
+    HoldService::open(HoldServiceArguments {
+        control: Arc::clone(&ground.control) as _,
+        holds: Arc::clone(&shares.holds),
+        levels: Arc::clone(&shares.levels),
+        jobs: jobs.clone(),
+        cluster: cluster.clone(),
+        clock: Arc::clone(&own.clock),
+    })
+    .await
 }
 
 /// Opens the rollouts, and has them place new jobs.

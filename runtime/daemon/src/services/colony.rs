@@ -6,6 +6,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use super::conversations::ConversationService;
 use crate::services::holds::{HoldService, NameCheckedHolds};
 use crate::services::jobs::JobService;
 use crate::services::knowledge::KnowledgeService;
@@ -14,6 +15,7 @@ use crate::services::tenants::TenantService;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::colony::{BundleControl, Colony, ColonyGate};
+use anthill_contracts::ports::conversations::Conversations;
 use anthill_contracts::ports::gateway::Gateway;
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::inspection::Inspection;
@@ -68,6 +70,7 @@ pub(crate) struct LocalGate {
     pub(crate) fleet: FleetService,
     /// The paths that callers must not see.
     pub(crate) private_paths: PrivatePaths,
+    pub(crate) conversations: Arc<ConversationService>,
 }
 
 impl LocalGate {
@@ -152,6 +155,10 @@ impl ColonyGate for LiveGate {
     fn inspection(&self, caller: &Caller) -> Result<Arc<dyn Inspection>, UserError> {
         let services = self.services().ok_or_else(reopening)?;
         Ok(Arc::new(Reports(Arc::clone(&services.inspector), caller.clone())))
+    }
+
+    fn conversations(&self, caller: &Caller) -> Result<Arc<dyn Conversations>, UserError> {
+        Ok(self.services().ok_or_else(reopening)?.conversations.of(caller))
     }
 
     fn outage(&self) -> BoxFuture<'static, UserError> {

@@ -23,12 +23,22 @@ pub(super) async fn with_prefix(
     space: ControlSpace,
     prefix: &str,
 ) -> Result<Vec<ControlRow>, StoreError> {
+    in_pages(control, space, prefix, PAGE_ROWS).await
+}
+
+/// The same with another size of pages, because the last page reads beyond the prefix.
+pub(super) async fn in_pages(
+    control: &dyn ControlStore,
+    space: ControlSpace,
+    prefix: &str,
+    page_rows: usize,
+) -> Result<Vec<ControlRow>, StoreError> {
     let mut rows: Vec<ControlRow> = Vec::new();
     loop {
         let after = rows.last().map_or(prefix, |last| &last.name).to_owned();
-        let mut page = control.list(space, after, PAGE_ROWS).await?;
+        let mut page = control.list(space, after, page_rows).await?;
         page.retain(|row| row.name.starts_with(prefix));
-        let is_last = page.len() < PAGE_ROWS;
+        let is_last = page.len() < page_rows;
         rows.extend(page);
         if is_last {
             return Ok(rows);

@@ -161,3 +161,26 @@ def test_a_request_can_wait_for_the_end_of_a_job(client, run, world):
     assert client._get(f"/jobs/{job}?wait_ms=1")["status"] == "running"
     threading.Timer(0.3, world.release).start()
     assert client._get(f"/jobs/{job}?wait_ms=10000")["status"] == "succeeded"
+
+
+def test_a_worker_is_the_agent_of_a_conversation(anthill_daemon, client, run):
+    def recount(task, text):
+        if text == "hang":
+            threading.Event().wait(120)
+        return " ".join([*(turn["message"] for turn in (task.conversation or {}).get("history", [])), text])
+
+    client.wait(run(recount))
+    key = "a/b ü?"
+    client.send(key, "one", settings={"job": {"name": "chat", "bundle": "role-0-x"}})
+    waiting = AsyncClient(anthill_daemon.url, anthill_daemon.key).reply(key, client.send(key, "two"))
+    assert asyncio.run(waiting) == "one two"
+    message = client.send(key, "hang")
+    with pytest.raises(TimeoutError):
+        client.reply(key, message, timeout=0.05)
+    until(lambda: client.entries(key, after=message))
+    client.stop_turn(key)
+    with pytest.raises(JobError, match="cancelled"):
+        client.reply(key, message)
+    assert [row["key"] for row in client.conversations()] == [key]
+    client.delete_conversation(key)
+    assert client.conversations() == []

@@ -156,3 +156,32 @@ export interface TableJobSpec extends Partial<JobSpec> {
 }
 
 export type TableFormat = "csv" | "tsv" | "xlsx" | "jsonl";
+
+export interface MessageOptions {
+  /** A message with a known ID is not added again. */
+  id?: string;
+  ifBusy?: "queue" | "interrupt" | "reject";
+  /** Required for the first message. */
+  settings?: { job: Partial<JobSpec> & { name: string }; user?: string; budget?: Budget; keep?: string; peers?: string[]; learns?: boolean };
+}
+
+export interface Conversation {
+  key: string;
+  user: string | null;
+  seq: number;
+  pending: number;
+  job_id: string | null;
+  [field: string]: unknown;
+}
+
+export interface ConversationEntry {
+  seq: number;
+  kind: string;
+  /** The number of the message that a turn answers. */
+  to?: number | null;
+  text?: string;
+  status?: string;
+  detail?: string;
+  job_id?: string | null;
+  [field: string]: unknown;
+}

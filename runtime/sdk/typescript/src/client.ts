@@ -80,6 +80,36 @@ export class Client {
     events: (id: string, options: Abortable & { after?: string } = {}) => this.#events(id, options.after, options.signal),
   };
 
+  readonly conversations = {
+    /** Sends a message, and returns its number. */
+    send: async (key: string, text: string, { id = randomUUID(), ifBusy, settings }: api.MessageOptions = {}) => {
+      const body = JSON.stringify({ text, id, if_busy: ifBusy, settings });
+      return (await retry(() => this.#connection.json<api.ConversationEntry>(path`/conversations/${key}/messages`, { body }), fewTimes)).seq;
+    },
+
+    /** Waits for the reply to a message, also through approvals. Throws unless its turn succeeds. */
+    reply: async (key: string, message: number, { signal }: Abortable = {}): Promise<string> => {
+      for (let after = message; ; ) {
+        const route = path`/conversations/${key}/entries?after=${String(after)}&wait_ms=20000`;
+        const { rows } = await retry(() => this.#connection.json<{ rows: api.ConversationEntry[] }>(route, { signal }), isTransient, signal);
+        const reply = rows.find(({ kind, to }) => kind === "reply" && to === message);
+        if (reply?.status === "succeeded") return reply.text ?? "";
+        if (reply) throw new AnthillError(undefined, `message ${message} has no reply (${reply.status}): ${reply.detail}`, "read the conversation's entries");
+        after += rows.length;
+      }
+    },
+
+    /** Yields the entries after the number `after`. */
+    entries: (key: string, after = 0) => this.#rows<api.ConversationEntry>(path`/conversations/${key}/entries`, "after", { after }),
+
+    list: () => this.#rows<api.Conversation>("/conversations", "after", {}),
+
+    /** Has the current turn cancelled. */
+    stop: async (key: string) => void (await this.#post(path`/conversations/${key}/stop`, {})),
+
+    delete: async (key: string) => void (await this.#connection.text(path`/conversations/${key}`, { method: "DELETE" })),
+  };
+
   readonly approvals = {
     /** Yields the calls that wait for approval, or those in `state`. */
     list: (filter: { jobId?: string; state?: string } = {}) =>

@@ -11,6 +11,7 @@ export interface ConnectionOptions {
 }
 
 export interface RequestOptions {
+  method?: "DELETE";
   /** A request with a body is a POST. */
   body?: string | Uint8Array;
   /** The body's content type, unless it is JSON. */
@@ -54,10 +55,10 @@ export class Connection {
   }
 
   /** Sends one request and yields the response's text as it arrives. */
-  async *stream(path: string, { body, type, headers, signal, idleMs = 60_000, encoding = "utf8" }: RequestOptions = {}): AsyncGenerator<string> {
+  async *stream(path: string, { method, body, type, headers, signal, idleMs = 60_000, encoding = "utf8" }: RequestOptions = {}): AsyncGenerator<string> {
     signal?.throwIfAborted();
     const request = this.#transport.request(this.#base, {
-      method: body === undefined ? "GET" : "POST",
+      method: method ?? (body === undefined ? "GET" : "POST"),
       path: `${this.#base.pathname.replace(/\/$/, "")}/v1${path}`,
       socketPath: this.#socketPath,
       agent: this.#agent,

@@ -29,7 +29,7 @@ export interface ToolCall {
 
 /** The first line, which describes the task. */
 export interface TaskInfo {
-  task: { id: string; node: string; role: string; goal: string; instructions?: string | null; subtask?: string; params: Record<string, unknown>; round: number };
+  task: { id: string; node: string; role: string; goal: string; instructions?: string | null; subtask?: string; params: Record<string, unknown>; round: number; conversation?: TurnContext };
   input: { kind: string; [field: string]: unknown };
   lessons: string[];
   strategies: Record<string, string>;
@@ -64,4 +64,15 @@ export interface Result {
   unknown?: boolean;
   /** Reports that an approver edited the arguments, that the call is a draft, or that it was not repeated. */
   note?: string | null;
+}
+
+/** A conversation at the start of a turn. The new message is the goal. */
+export interface TurnContext {
+  key: string;
+  user: string | null;
+  summary: string;
+  omitted: number;
+  history: { message: string; reply: string; calls: { tool: string; arguments: string; state: string; result: string }[] }[];
+  notes: Record<string, string>;
+  reminders: Record<string, { due: number; text: string }>;
 }

@@ -33,6 +33,19 @@ describe("Client", () => {
     assert.equal(await submit(), await submit());
   });
 
+  it("holds a conversation with a worker, and adds a message once although its response is lost", async (t) => {
+    await world.serve(t, "talker", (task, text) => [...task.info.task.conversation.history.map(({ message }) => message), text].join(" "));
+    const { conversations } = world.client;
+    let dropped = 0;
+    world.drops = (piece) => piece.includes('"kind":"message"') && dropped++ === 0;
+    await conversations.send("a/b", "one", { settings: { job: { name: "chat", bundle: "talker" } } });
+    assert.equal(await conversations.reply("a/b", await conversations.send("a/b", "two")), "one two");
+    await conversations.stop("a/b");
+    assert.equal((await all(conversations.entries("a/b"))).length, 8);
+    await conversations.delete("a/b");
+    assert.deepEqual(await all(conversations.list()), []);
+  });
+
   it("explains and cancels a job that has no worker", async () => {
     await world.api("/worker/roles", { name: "absent" });
     const { jobs } = world.client;

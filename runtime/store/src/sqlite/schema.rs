@@ -135,7 +135,7 @@ const JOURNAL_MIGRATIONS: [&str; JOURNAL_FORMAT as usize] = [
     -- Event format 14: the rows of a table.
 ",
     "
-    -- Event format 15: the ignored files of a workspace, and the patch of a paused job.
+    -- Event format 15: the ignored files of a workspace, the patch of a paused job, and the context of a turn.
 ",
 ];
 

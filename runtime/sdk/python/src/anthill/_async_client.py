@@ -1,6 +1,7 @@
 """The client for asyncio."""
 
 import asyncio
+import contextlib
 import functools
 from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import Any, Concatenate, ParamSpec, TypeVar
@@ -49,6 +50,11 @@ class AsyncClient:
     why = _threaded(Client.why)
     tasks = _threaded(Client.tasks)
     verdict = _threaded(Client.verdict)
+    send = _threaded(Client.send)
+    entries = _threaded(Client.entries)
+    conversations = _threaded(Client.conversations)
+    stop_turn = _threaded(Client.stop_turn)
+    delete_conversation = _threaded(Client.delete_conversation)
     approvals = _threaded(Client.approvals)
     approve = _threaded(Client.approve)
     deny = _threaded(Client.deny)
@@ -67,6 +73,15 @@ class AsyncClient:
         """Waits like `wait` and returns the job's output as text. Raises JobError unless the job has succeeded."""
         job = await self.wait(job_id, timeout=timeout, through_pauses=through_pauses)
         return await in_thread(lambda: self._client._output(job_id, job))
+
+    async def reply(self, key: str, message: int, *, timeout: float | None = None) -> str:
+        """Waits for the reply to a message, also through approvals. Raises JobError unless its turn succeeds."""
+        delays = poll_delays(key, deadline_after(timeout), timeout)
+        while True:
+            # Short waits let the thread end after a cancellation.
+            with contextlib.suppress(TimeoutError):
+                return await in_thread(lambda: self._client.reply(key, message, timeout=min(timeout or 2, 2)))
+            next(delays)
 
     async def events(self, job_id: str, *, after: str | None = None) -> AsyncIterator[Event]:
         """Yields a job's events after the ID `after`, up to `end`. Reconnects without repeating or losing a frame."""

@@ -172,6 +172,51 @@ class Client:
             failures += 1
             time.sleep(delay(failures, problem))
 
+    def send(
+        self,
+        key: str,
+        text: str,
+        *,
+        message_id: str | None = None,
+        if_busy: Literal["queue", "interrupt", "reject"] = "queue",
+        settings: Mapping[str, Any] | None = None,
+    ) -> int:
+        """Sends a message to a conversation, and returns its number. The first message needs `settings`."""
+        body = {"text": text, "id": message_id or uuid.uuid4().hex, "if_busy": if_busy, "settings": settings}
+        return int(decode(self._send("POST", f"/conversations/{_part(key)}/messages", encode(body)))["seq"])
+
+    def reply(self, key: str, message: int, *, timeout: float | None = None) -> str:
+        """Waits for the reply to a message, also through approvals. Raises JobError unless its turn succeeds."""
+        deadline = deadline_after(timeout)
+        after = message
+        while True:
+            seconds = max(min(deadline - time.monotonic(), _LONG_POLL_SECONDS_MAX), 0)
+            rows = self._get(f"/conversations/{_part(key)}/entries?after={after}&wait_ms={int(seconds * 1000)}")["rows"]
+            for entry in rows:
+                after = entry["seq"]
+                if entry["kind"] == "reply" and entry["to"] == message:
+                    if entry["status"] != "succeeded":
+                        raise JobError(entry)
+                    return str(entry["text"])
+            if not rows and not seconds:
+                raise TimeoutError(f"message {message} of {key!r} has no reply after {timeout} s")
+
+    def entries(self, key: str, *, after: int = 0) -> list[Row]:
+        """Returns a conversation's entries after the number `after`."""
+        return list(self._rows(f"/conversations/{_part(key)}/entries", "after", {"after": after}))
+
+    def conversations(self) -> list[Row]:
+        """Returns the tenant's conversations."""
+        return list(self._rows("/conversations", "after", {}))
+
+    def stop_turn(self, key: str) -> None:
+        """Has a conversation's current turn cancelled."""
+        self._change(f"/conversations/{_part(key)}/stop", None)
+
+    def delete_conversation(self, key: str) -> None:
+        """Cancels a conversation's turn, and deletes its log."""
+        self._send("DELETE", f"/conversations/{_part(key)}")
+
     def approvals(self, *, job_id: str | None = None) -> list[Row]:
         """Returns the calls that wait for approval. A row's ID is `row["approval"]["approval_id"]`."""
         return list(self._rows("/approvals", "after", {"job_id": job_id}))

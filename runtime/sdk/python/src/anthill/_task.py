@@ -34,6 +34,8 @@ class _BaseTask:
         self.id: str = description["task"]["id"]
         self.goal: str = description["task"]["goal"]
         self.params: Mapping[str, Any] = description["task"]["params"]
+        #: In a conversation's turn: its `history`, `summary`, `notes` and `reminders`. The new message is the goal.
+        self.conversation: Mapping[str, Any] | None = description["task"].get("conversation")
         self.input: Mapping[str, Any] = description["input"]
         #: The task's span, for the worker's own spans and for the jobs that it submits.
         self.traceparent: str = description.get("traceparent", "")

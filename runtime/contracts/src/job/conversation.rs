@@ -1,0 +1,117 @@
+//! What the job of a turn knows of its conversation, and the tools by which it changes that.
+//!
+//! These tools only validate their arguments. The conversation applies the recorded calls when the turn has ended, so a fork or a
+//! replay of the job changes nothing.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::job::call::CallState;
+use crate::ports::clock::Timestamp;
+
+/// The tool that edits a note.
+pub const REMEMBER: &str = "remember";
+/// The tool that sets or cancels a reminder.
+pub const REMIND: &str = "remind";
+/// The tool that writes to another conversation.
+pub const SEND_MESSAGE: &str = "send_message";
+/// The tools that only a turn has.
+pub const CONVERSATION_TOOLS: [&str; 3] = [REMEMBER, REMIND, SEND_MESSAGE];
+/// Their result, which also tells them from a bundle's own tools of the same names.
+pub const DEFERRED: &str = "Queued for the end of this turn. The next turn shows the outcome.";
+
+/// A conversation at the start of a turn. The new message is the job's goal.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct TurnContext {
+    /// The conversation's key.
+    pub key: String,
+    /// The end user.
+    pub user: Option<String>,
+    /// The start of the turn.
+    pub now: Timestamp,
+    /// A summary of the turns before `history`.
+    pub summary: String,
+    /// The number of turns that are in neither the summary nor the history.
+    pub omitted: u64,
+    /// The latest turns, oldest first.
+    pub history: Vec<PastTurn>,
+    /// The notes on the end user, by name.
+    pub notes: BTreeMap<String, String>,
+    /// The pending reminders, by name.
+    pub reminders: BTreeMap<String, Reminder>,
+    /// The keys of the conversations that the agent may write to.
+    pub peers: Vec<String>,
+}
+
+/// An earlier turn.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PastTurn {
+    /// Its message.
+    pub message: String,
+    /// Its tool calls.
+    pub calls: Vec<TurnCall>,
+    /// Its reply, or why there is none.
+    pub reply: String,
+}
+
+/// A tool call of a turn. Long texts are shortened; the job has them whole.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TurnCall {
+    /// The tool.
+    pub tool: String,
+    /// The arguments, as JSON.
+    pub arguments: String,
+    /// Its state when the turn ended.
+    pub state: CallState,
+    /// Its result, or why it has none.
+    pub result: String,
+}
+
+/// A message that an agent has scheduled for itself.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Reminder {
+    /// When it is sent.
+    pub due: Timestamp,
+    /// Its text.
+    pub text: String,
+}
+
+/// The arguments of [`REMEMBER`].
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Remember {
+    /// The note's name. An existing note of this name is replaced.
+    #[schemars(length(min = 1, max = 64))]
+    pub name: String,
+    /// Its text. An empty text deletes the note.
+    #[schemars(length(max = 1000))]
+    pub text: String,
+}
+
+/// The arguments of [`REMIND`].
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Remind {
+    /// The reminder's name. A pending reminder of this name is replaced.
+    #[schemars(length(min = 1, max = 64))]
+    pub name: String,
+    /// The message that you will get. An empty text cancels the reminder.
+    #[schemars(length(max = 1000))]
+    pub text: String,
+    /// The delay from now.
+    pub seconds: u32,
+}
+
+/// The arguments of [`SEND_MESSAGE`].
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SendMessage {
+    /// The key of a peer.
+    pub to: String,
+    /// The message.
+    #[schemars(length(min = 1, max = 16_000))]
+    pub text: String,
+}

@@ -1,0 +1,160 @@
+//! Runs the conversations that have work. An idle one is only rows in the control store.
+//!
+//! A conversation has no owner: any node may advance it, because an entry is appended only if its number is still free and all
+//! other steps are idempotent. The node that takes a message does so at once. A stored wake makes the leader follow, in case that
+//! node fails. A lease was rejected, because it would need the same idempotence after a takeover, and forwarding besides.
+
+use std::collections::{BTreeSet, HashMap};
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anthill_contracts::ports::clock::{Clock, Timestamp};
+use anthill_contracts::ports::control::{ControlSpace, ControlStore};
+use anthill_contracts::ports::store::StoreError;
+use futures::FutureExt as _;
+use tokio::sync::{Mutex, mpsc};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use tracing::{debug, warn};
+
+use self::log::{Address, Logs};
+use super::cluster::Cluster;
+use super::jobs::JobService;
+use super::rows;
+
+mod access;
+mod driver;
+mod log;
+mod notes;
+mod outcome;
+mod sending;
+
+const WAKES: ControlSpace = ControlSpace::ConversationWakes;
+const TICK: Duration = Duration::from_secs(1);
+/// How long the leader leaves new work to the node that has accepted it.
+const GRACE_MS: u64 = 3000;
+
+/// A conversation, with the name of a row that says that it has work.
+type Wake = (Address, String);
+
+/// The conversations of all tenants.
+pub(crate) struct ConversationService {
+    logs: Logs,
+    jobs: JobService,
+    cluster: Cluster,
+    wakes: mpsc::Sender<Wake>,
+    woken: Mutex<mpsc::Receiver<Wake>>,
+}
+
+impl ConversationService {
+    pub(crate) fn new(
+        control: Arc<dyn ControlStore>,
+        jobs: JobService,
+        cluster: Cluster,
+        clock: Arc<dyn Clock>,
+    ) -> Arc<Self> {
+        let (wakes, woken) = mpsc::channel(1024);
+        Arc::new(Self {
+            logs: Logs::new(control, clock),
+            jobs,
+            cluster,
+            wakes,
+            woken: Mutex::new(woken),
+        })
+    }
+
+    pub(crate) async fn run(self: Arc<Self>) {
+        let sweeping = async {
+            loop {
+                if self.cluster.is_leader()
+                    && let Err(error) = self.sweep().await
+                {
+                    debug!(%error, "cannot list the conversations that are due");
+                }
+                sleep(TICK).await;
+            }
+        };
+        futures::future::join(sweeping, self.supervise()).await;
+    }
+
+    /// Keeps one driver for each conversation that has wakes.
+    async fn supervise(self: &Arc<Self>) {
+        let mut woken = self.woken.lock().await;
+        let mut active: HashMap<Address, BTreeSet<String>> = HashMap::new();
+        let mut drivers = JoinSet::new();
+        loop {
+            tokio::select! {
+                Some((address, wake)) = woken.recv() => {
+                    let wakes = active.entry(address.clone()).or_default();
+                    if wakes.insert(wake) && wakes.len() == 1 {
+                        drivers.spawn(Arc::clone(self).serve(address, wakes.clone()));
+                    }
+                }
+                Some(Ok((address, served))) = drivers.join_next() => {
+                    let later = &active.remove(&address).unwrap_or_default() - &served;
+                    if !later.is_empty() {
+                        active.insert(address.clone(), later.clone());
+                        drivers.spawn(Arc::clone(self).serve(address, later));
+                    }
+                }
+            }
+        }
+    }
+
+    /// After a failure the wakes stay, so the leader tries again.
+    async fn serve(
+        self: Arc<Self>,
+        address: Address,
+        wakes: BTreeSet<String>,
+    ) -> (Address, BTreeSet<String>) {
+        let served = AssertUnwindSafe(Box::pin(self.drive(&address, &wakes)))
+            .catch_unwind()
+            .await;
+        if let Some(problem) = served.map_or_else(
+            |_| Some("panicked".to_owned()),
+            |result| result.err().map(|problem| problem.message),
+        ) {
+            warn!(tenant = %address.tenant, key = address.key, problem, "cannot advance a conversation; retrying");
+            sleep(5 * TICK).await;
+        }
+        (address, wakes)
+    }
+
+    async fn sweep(&self) -> Result<(), StoreError> {
+        let later = format!("{:020}", self.logs.clock.now().0);
+        let mut after = String::new();
+        loop {
+            let page = self.logs.control.list(WAKES, after.clone(), 16).await?;
+            let Some(last) = page.last() else { return Ok(()) };
+            after.clone_from(&last.name);
+            for row in page {
+                if row.name >= later {
+                    return Ok(());
+                }
+                match serde_json::from_slice(&row.value) {
+                    Ok(address) => drop(self.wakes.send((address, row.name)).await),
+                    Err(error) => warn!(row = row.name, %error, "the timer of a conversation is damaged"),
+                }
+            }
+        }
+    }
+
+    /// Stores a wake, and returns its name. `seq` keeps a driver that has not seen that entry from removing it.
+    async fn schedule(&self, address: &Address, due: Timestamp, seq: u64) -> Result<String, StoreError> {
+        let name = format!("{:020}/{}/{seq}", due.0, address.id);
+        rows::save(&*self.logs.control, WAKES, (&name, 0), address).await?;
+        Ok(name)
+    }
+
+    /// Makes sure that the entries up to `seq` are acted on.
+    async fn wake(&self, address: &Address, seq: u64) -> Result<(), StoreError> {
+        let grace = if self.cluster.is_shared() { GRACE_MS } else { 0 };
+        let name = self
+            .schedule(address, Timestamp(self.logs.clock.now().0 + grace), seq)
+            .await?;
+        // If the queue is full, the leader finds the row.
+        let _ = self.wakes.try_send((address.clone(), name));
+        Ok(())
+    }
+}

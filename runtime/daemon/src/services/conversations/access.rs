@@ -1,0 +1,207 @@
+//! The conversations of one caller's tenant.
+
+use std::collections::BTreeMap;
+use std::future::ready;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::ports::colony::Answer;
+use anthill_contracts::ports::control::ControlSpace;
+use anthill_contracts::ports::conversations::{
+    ConversationEntry, ConversationEvent, ConversationRow, Conversations, EntryQuery, MessageSource,
+    NewMessage, check_label,
+};
+use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::operations::AuditEntry;
+use anthill_supervisors::conversation::{Attachment, Sender, not_found};
+use tokio::time::timeout;
+
+use super::log::Address;
+use super::notes::Notes;
+use super::{ConversationService, TICK};
+
+const WAIT_MAX: Duration = Duration::from_secs(30);
+
+struct Access {
+    service: Arc<ConversationService>,
+    caller: Caller,
+}
+
+impl ConversationService {
+    pub(crate) fn of(self: &Arc<Self>, caller: &Caller) -> Arc<dyn Conversations> {
+        Arc::new(Access {
+            service: Arc::clone(self),
+            caller: caller.clone(),
+        })
+    }
+}
+
+impl Access {
+    async fn address(&self, key: &str) -> Result<Address, UserError> {
+        check_label("key", key)?;
+        self.service
+            .logs
+            .head(&self.caller.acting_tenant(), key)
+            .await?
+            .1
+            .ok_or_else(|| not_found(key))
+    }
+
+    async fn audit(&self, command: &str, object: &str) -> Result<(), UserError> {
+        let logs = &self.service.logs;
+        logs.control
+            .record(
+                AuditEntry::new(
+                    (&self.caller, logs.clock.now()),
+                    command,
+                    object,
+                    AuditEntry::ASKED,
+                ),
+                None,
+            )
+            .await?;
+        Ok(())
+    }
+}
+
+impl Conversations for Access {
+    fn send(&self, key: String, message: NewMessage) -> Answer<'_, ConversationEntry> {
+        let service = Arc::clone(&self.service);
+        let sender = Sender {
+            caller: self.caller.clone(),
+            hops: 0,
+        };
+        // A disconnect must not leave a message without its wake.
+        Box::pin(self.service.jobs.carry_out(async move {
+            Ok((
+                Box::pin(service.send(&key, message, MessageSource::User, sender)).await?,
+                ready(()),
+            ))
+        }))
+    }
+
+    fn list(&self, mut after: Option<String>, rows_max: usize) -> Answer<'_, Vec<ConversationRow>> {
+        Box::pin(async move {
+            let logs = &self.service.logs;
+            let mut rows = Vec::new();
+            while rows.len() < rows_max {
+                let addresses = logs
+                    .addresses(&self.caller.acting_tenant(), after.as_deref())
+                    .await?;
+                if addresses.is_empty() {
+                    break;
+                }
+                for address in addresses.into_iter().take(rows_max - rows.len()) {
+                    after = Some(address.key.clone());
+                    rows.extend(logs.open(address).await?.state.row());
+                }
+            }
+            Ok(rows)
+        })
+    }
+
+    fn show(&self, key: String) -> Answer<'_, ConversationRow> {
+        Box::pin(async move {
+            self.service
+                .logs
+                .open(self.address(&key).await?)
+                .await?
+                .state
+                .row()
+                .ok_or_else(|| not_found(&key))
+        })
+    }
+
+    fn entries(&self, key: String, query: EntryQuery) -> Answer<'_, Vec<ConversationEntry>> {
+        Box::pin(async move {
+            let logs = &self.service.logs;
+            let address = self.address(&key).await?;
+            let end = logs.clock.mono() + Duration::from_millis(query.wait_ms).min(WAIT_MAX);
+            let interval = if self.service.cluster.is_shared() {
+                TICK / 4
+            } else {
+                WAIT_MAX
+            };
+            loop {
+                let changed = logs.changes(&address).notified();
+                let entries = logs.entries(&address, query.after).await?;
+                let left = end.saturating_sub(logs.clock.mono());
+                if !entries.is_empty() || left.is_zero() {
+                    return Ok(entries);
+                }
+                let _ = timeout(left.min(interval), changed).await;
+            }
+        })
+    }
+
+    fn stop(&self, key: String) -> Answer<'_, ()> {
+        Box::pin(async move {
+            let mut log = self.service.logs.open(self.address(&key).await?).await?;
+            let meant = log.state.turn.as_ref().map(|turn| turn.seq);
+            while log
+                .state
+                .turn
+                .as_ref()
+                .is_some_and(|turn| Some(turn.seq) == meant && turn.stop.is_none())
+            {
+                log.append(
+                    ConversationEvent::Stopped {
+                        detail: "stopped on request".to_owned(),
+                    },
+                    Attachment::None,
+                )
+                .await?;
+            }
+            Ok(self.service.wake(&log.address, log.state.seq).await?)
+        })
+    }
+
+    fn delete(&self, key: String) -> Answer<'_, ()> {
+        Box::pin(async move {
+            let logs = &self.service.logs;
+            let mut log = logs.open(self.address(&key).await?).await?;
+            self.audit("conversation delete", &key).await?;
+            while !log.state.is_deleted {
+                log.append(ConversationEvent::Deleted, Attachment::None).await?;
+            }
+            self.service.wake(&log.address, log.state.seq).await?;
+            let freeing = async {
+                while logs.is_current(&log.address).await? {
+                    let _ = timeout(TICK / 10, logs.changes(&log.address).notified()).await;
+                }
+                Ok(())
+            };
+            timeout(WAIT_MAX, freeing).await.map_err(|_| {
+                UserError::new(
+                    &codes::SERVER_BUSY,
+                    "the conversation will be deleted once its turn is cancelled",
+                )
+            })?
+        })
+    }
+
+    fn notes(&self, user: String) -> Answer<'_, BTreeMap<String, String>> {
+        Box::pin(async move {
+            Ok(Notes::of_user(&self.caller.acting_tenant(), &user)
+                .read(&*self.service.logs.control)
+                .await?)
+        })
+    }
+
+    fn forget(&self, user: String) -> Answer<'_, ()> {
+        Box::pin(async move {
+            check_label("user", &user)?;
+            self.audit("notes delete", &user).await?;
+            Ok(self
+                .service
+                .logs
+                .remove_all(
+                    ControlSpace::UserNotes,
+                    &Notes::of_user(&self.caller.acting_tenant(), &user).0,
+                )
+                .await?)
+        })
+    }
+}

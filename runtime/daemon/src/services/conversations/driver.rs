@@ -1,0 +1,232 @@
+//! Advances one conversation until it is idle. Each step can be repeated, also by another node at the same time.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::JobId;
+use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::status::JobStatus;
+use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::ports::colony::Submission;
+use anthill_contracts::ports::conversations::ConversationEvent;
+use anthill_supervisors::conversation::{Attachment, Turn, exhaustion};
+use futures::StreamExt as _;
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::log::{Address, Log};
+use super::notes::Notes;
+use super::outcome::{failure, is_passing};
+use super::{ConversationService, TICK, WAKES};
+use crate::bundles::SUMMARY;
+
+/// What a turn needs next.
+#[expect(clippy::large_enum_variant, reason = "it is matched at once and never stored")]
+enum Step {
+    Append(ConversationEvent, Attachment),
+    /// Waits until the job's run ends, after this frame.
+    Follow(JobId, u64),
+    Sleep(Duration),
+}
+
+impl ConversationService {
+    /// Does all that is due, and then replaces these wakes with one for the next timer.
+    pub(super) async fn drive(&self, address: &Address, wakes: &BTreeSet<String>) -> Result<(), UserError> {
+        let log = self.advance(address).await?;
+        let mut next = None;
+        match log.map(|log| log.state.due()) {
+            Some(Some(due)) => next = Some(self.schedule(address, due, 0).await?),
+            Some(None) => {}
+            None => self.logs.purge(address).await?,
+        }
+        for wake in wakes.iter().filter(|wake| Some(*wake) != next.as_ref()) {
+            self.logs.control.remove(WAKES, wake.clone(), 1).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the idle conversation, unless it is deleted.
+    async fn advance(&self, address: &Address) -> Result<Option<Log<'_>>, UserError> {
+        if !self.logs.is_current(address).await? {
+            return Ok(None);
+        }
+        let mut log = self.logs.open(address.clone()).await?;
+        let mut followed = None;
+        loop {
+            let changed = self.logs.changes(address).notified();
+            log.refresh().await?;
+            if log.state.is_deleted && log.state.turn.is_none() || !self.logs.is_current(address).await? {
+                return Ok(None);
+            }
+            let Some(turn) = log.state.turn.clone() else {
+                log.checkpoint().await?;
+                let Some((event, mut attachment)) = log.state.next(self.logs.clock.now()) else {
+                    return Ok(Some(log));
+                };
+                if matches!(event, ConversationEvent::Started { .. }) {
+                    let user = log
+                        .state
+                        .settings
+                        .as_ref()
+                        .and_then(|settings| settings.user.as_deref());
+                    attachment = Attachment::Notes(Notes::of(address, user).read(&*self.logs.control).await?);
+                }
+                log.append(event, attachment).await?;
+                continue;
+            };
+            let step = match turn.job_id {
+                Some(job_id) => self.inspect(address, &turn, job_id).await?,
+                None => self.submit(address, &turn).await?,
+            };
+            match step {
+                Step::Append(event, attachment) => self.record(&mut log, &turn, event, attachment).await?,
+                Step::Sleep(time) => drop(tokio::time::timeout(time, changed).await),
+                // The stream of a job without a lead ends at once.
+                Step::Follow(job_id, seq) if followed.take() == Some((job_id, seq)) => sleep(TICK / 4).await,
+                Step::Follow(job_id, seq) => {
+                    let updates = self
+                        .jobs
+                        .reads(&turn.sender.caller)
+                        .watch(job_id, seq + 1)
+                        .await?;
+                    tokio::select! {
+                        _ = updates.count() => followed = Some((job_id, seq)),
+                        // Another node may have stopped the turn, and failed before it cancelled the job.
+                        _ = tokio::time::timeout(5 * TICK, changed) => {}
+                    }
+                }
+            }
+        }
+    }
+
+    async fn record(
+        &self,
+        log: &mut Log<'_>,
+        turn: &Turn,
+        event: ConversationEvent,
+        attachment: Attachment,
+    ) -> Result<(), UserError> {
+        let submitted = if let ConversationEvent::Submitted { job_id } = event {
+            Some(job_id)
+        } else {
+            None
+        };
+        log.append(event, attachment).await?;
+        // Another node may have failed the turn because its own submission was rejected.
+        if let Some(job_id) = submitted
+            && log
+                .state
+                .turn
+                .as_ref()
+                .is_none_or(|current| current.seq != turn.seq)
+            && !self
+                .jobs
+                .reads(&turn.sender.caller)
+                .show(job_id)
+                .await?
+                .row
+                .status
+                .is_terminal()
+        {
+            self.jobs.control(&turn.sender.caller).cancel(job_id).await?;
+        }
+        Ok(())
+    }
+
+    /// A stopped turn is submitted too, because that is how to find the job that it may have already.
+    async fn submit(&self, address: &Address, turn: &Turn) -> Result<Step, UserError> {
+        if let Some(cause) = exhaustion(&turn.spec.budget) {
+            return Ok(Step::Append(failure(turn, cause), Attachment::None));
+        }
+        let spec = if turn.to.is_some() {
+            JobSpec::clone(&turn.spec)
+        } else {
+            summary_job(&turn.spec)?
+        };
+        let key = Some(format!("conversation:{}:{}", address.id, turn.seq));
+        Ok(
+            match self
+                .jobs
+                .control(&turn.sender.caller)
+                .submit(Submission { spec, key })
+                .await
+            {
+                Ok(job_id) => Step::Append(ConversationEvent::Submitted { job_id }, Attachment::None),
+                Err(problem) if !is_passing(&problem) => {
+                    Step::Append(failure(turn, problem.message), Attachment::None)
+                }
+                Err(_) if turn.pause.is_some() => Step::Sleep(TICK),
+                Err(problem) => Step::Append(
+                    ConversationEvent::Waiting {
+                        job_id: None,
+                        detail: problem.in_short().message,
+                    },
+                    Attachment::Pause(0),
+                ),
+            },
+        )
+    }
+
+    async fn inspect(&self, address: &Address, turn: &Turn, job_id: JobId) -> Result<Step, UserError> {
+        let job = match self.jobs.reads(&turn.sender.caller).show(job_id).await {
+            Err(problem) if [&codes::JOB_NOT_FOUND, &codes::DATA_CORRUPT].contains(&problem.code) => {
+                return Ok(Step::Append(
+                    failure(turn, problem.in_short().message),
+                    Attachment::None,
+                ));
+            }
+            job => job?,
+        };
+        let row = job.row;
+        if row.status.is_terminal() {
+            let (event, attachment) = self.conclude(address, turn, row).await?;
+            return Ok(Step::Append(event, attachment));
+        }
+        if turn.stop.is_some() {
+            return match self.jobs.control(&turn.sender.caller).cancel(job_id).await {
+                Err(problem) if problem.code != &codes::JOB_ENDED => Err(problem),
+                _ => Ok(Step::Follow(job_id, row.seq)),
+            };
+        }
+        let detail = row.detail.unwrap_or_default();
+        Ok(
+            match row
+                .reason
+                .filter(|_| row.status == JobStatus::Paused && !job.is_led)
+            {
+                None | Some(ReasonCode::Interrupted) => Step::Follow(job_id, row.seq),
+                // Nobody is expected to resume these, and they would block the mailbox.
+                Some(reason) if reason.ends_partial() || matches!(reason, ReasonCode::BudgetExhausted(_)) => {
+                    Step::Append(ConversationEvent::Stopped { detail }, Attachment::None)
+                }
+                Some(_) if turn.pause < Some(row.seq) => Step::Append(
+                    ConversationEvent::Waiting {
+                        job_id: Some(job_id),
+                        detail,
+                    },
+                    Attachment::Pause(row.seq),
+                ),
+                Some(_) => {
+                    let age = Duration::from_millis(self.logs.clock.now().0.saturating_sub(row.updated_at.0));
+                    Step::Sleep((age / 100).clamp(TICK / 4, 10 * TICK))
+                }
+            },
+        )
+    }
+}
+
+fn summary_job(turn: &JobSpec) -> Result<JobSpec, UserError> {
+    let spec = json!({
+        "name": "summary",
+        "goal": "Summarize the conversation so far.",
+        "bundle": SUMMARY,
+        "tenant": turn.tenant,
+        "model": turn.usual_model(None),
+        "budget": turn.budget,
+        "knowledge": { "use": false },
+        "conversation": turn.conversation,
+    });
+    serde_json::from_value(spec).map_err(|error| UserError::new(&codes::DEFECT, error))
+}

@@ -1,0 +1,332 @@
+//! The stored form of conversations.
+//!
+//! A head leads from a hashed key to an ID. It is emptied and never removed, so that no version or ID is used twice. Below the ID
+//! are the entries (`e/`), message IDs (`m/`), the parts of large values (`p/`) and a snapshot (`s`).
+
+use std::sync::Arc;
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::id::TenantId;
+use anthill_contracts::ports::clock::{Clock, Timestamp};
+use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore};
+use anthill_contracts::ports::conversations::{ConversationEntry, ConversationEvent};
+use anthill_contracts::ports::store::StoreError;
+use anthill_contracts::stored;
+use anthill_supervisors::conversation::{Attachment, Conversation};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+
+use crate::services::rows;
+
+const HEADS: ControlSpace = ControlSpace::Conversations;
+pub(super) const LOGS: ControlSpace = ControlSpace::ConversationLogs;
+const PAGE_ROWS: usize = 64;
+const SNAPSHOT_ENTRIES: u64 = 32;
+
+/// One life of a conversation. After a deletion, its key gets another ID.
+#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) struct Address {
+    pub(super) tenant: TenantId,
+    pub(super) key: String,
+    pub(super) id: Digest,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Record {
+    at: Timestamp,
+    event: ConversationEvent,
+    attachment: Attachment,
+}
+
+/// The logs of all conversations.
+pub(super) struct Logs {
+    pub(super) control: Arc<dyn ControlStore>,
+    pub(super) clock: Arc<dyn Clock>,
+    /// Announce this node's changes, by the first byte of the ID.
+    changes: Vec<Notify>,
+}
+
+/// A conversation as far as it has been read.
+pub(super) struct Log<'a> {
+    logs: &'a Logs,
+    pub(super) address: Address,
+    pub(super) state: Conversation,
+    snapshot_seq: u64,
+    snapshot_version: u64,
+}
+
+fn head_name(tenant: &TenantId, key: &str) -> String {
+    format!("{tenant}/{}", Digest::of(key.as_bytes()))
+}
+
+impl Address {
+    fn entry(&self, seq: u64) -> String {
+        format!("{}/e/{seq:020}", self.id)
+    }
+}
+
+impl Logs {
+    pub(super) fn new(control: Arc<dyn ControlStore>, clock: Arc<dyn Clock>) -> Self {
+        Self {
+            control,
+            clock,
+            changes: (0..=u8::MAX).map(|_| Notify::new()).collect(),
+        }
+    }
+
+    pub(super) fn changes(&self, address: &Address) -> &Notify {
+        &self.changes[usize::from(address.id.as_bytes()[0])]
+    }
+
+    /// Returns the version of a head, and the address in it.
+    pub(super) async fn head(
+        &self,
+        tenant: &TenantId,
+        key: &str,
+    ) -> Result<(u64, Option<Address>), StoreError> {
+        let (version, address) =
+            rows::load::<Option<Address>>(&*self.control, HEADS, &head_name(tenant, key)).await?;
+        Ok((version, address.flatten()))
+    }
+
+    pub(super) async fn is_current(&self, address: &Address) -> Result<bool, StoreError> {
+        Ok(self.head(&address.tenant, &address.key).await?.1.as_ref() == Some(address))
+    }
+
+    /// Fills an empty head, unless another writer is first.
+    pub(super) async fn create(
+        &self,
+        tenant: &TenantId,
+        key: &str,
+        version: u64,
+    ) -> Result<bool, StoreError> {
+        let name = head_name(tenant, key);
+        let address = Address {
+            tenant: tenant.clone(),
+            key: key.to_owned(),
+            id: Digest::of(format!("{name}/{version}").as_bytes()),
+        };
+        rows::save(&*self.control, HEADS, (&name, version), &address).await
+    }
+
+    /// Returns the next addresses of a tenant; none only at the end.
+    pub(super) async fn addresses(
+        &self,
+        tenant: &TenantId,
+        after: Option<&str>,
+    ) -> Result<Vec<Address>, StoreError> {
+        let prefix = format!("{tenant}/");
+        let mut after = after.map_or_else(|| prefix.clone(), |key| head_name(tenant, key));
+        let mut addresses = Vec::new();
+        while addresses.is_empty() {
+            let mut page = self.control.list(HEADS, after.clone(), PAGE_ROWS).await?;
+            page.retain(|row| row.name.starts_with(&prefix));
+            let Some(last) = page.last() else { break };
+            after.clone_from(&last.name);
+            for row in page {
+                addresses.extend(stored::decode_json::<Option<Address>>(
+                    "a conversation",
+                    &row.value,
+                )?);
+            }
+        }
+        Ok(addresses)
+    }
+
+    pub(super) async fn open(&self, address: Address) -> Result<Log<'_>, StoreError> {
+        let row = self.control.get(LOGS, format!("{}/s", address.id)).await?;
+        let snapshot_version = row.as_ref().map_or(0, |row| row.version);
+        let state = match row {
+            Some(row) => self.decode(row).await?,
+            None => Conversation::new(address.key.clone()),
+        };
+        let mut log = Log {
+            logs: self,
+            address,
+            snapshot_seq: state.seq,
+            state,
+            snapshot_version,
+        };
+        log.refresh().await?;
+        Ok(log)
+    }
+
+    /// Returns one page of the entries after this number.
+    pub(super) async fn entries(
+        &self,
+        address: &Address,
+        after: u64,
+    ) -> Result<Vec<ConversationEntry>, StoreError> {
+        let records = self.records(address, after).await?.into_iter().zip(1..);
+        Ok(records
+            .map(|(Record { at, event, .. }, count)| ConversationEntry {
+                seq: after + count,
+                at,
+                event,
+            })
+            .collect())
+    }
+
+    async fn records(&self, address: &Address, after: u64) -> Result<Vec<Record>, StoreError> {
+        let mut records = Vec::new();
+        // Mostly there is none, and a listing would read rows beyond the log.
+        if self
+            .control
+            .get(LOGS, address.entry(after.saturating_add(1)))
+            .await?
+            .is_some()
+        {
+            let page = self.control.list(LOGS, address.entry(after), PAGE_ROWS).await?;
+            for (row, _) in page
+                .into_iter()
+                .zip(after + 1..)
+                .take_while(|(row, seq)| row.name == address.entry(*seq))
+            {
+                records.push(self.decode(row).await?);
+            }
+        }
+        Ok(records)
+    }
+
+    /// Writes a value of any size. If it exceeds a row, the row holds the prefix of its parts.
+    async fn save(
+        &self,
+        address: &Address,
+        name: String,
+        version: u64,
+        value: &(impl Serialize + Sync),
+    ) -> Result<bool, StoreError> {
+        let mut value = serde_json::to_vec(value).map_err(|error| StoreError::Invalid {
+            detail: error.to_string(),
+        })?;
+        if value.len() > ControlRow::VALUE_BYTES_MAX {
+            let prefix = format!("{}/p/{}/", address.id, Digest::of(&value));
+            for (number, part) in value.chunks(ControlRow::VALUE_BYTES_MAX).enumerate() {
+                self.control
+                    .swap(
+                        LOGS,
+                        ControlRow {
+                            name: format!("{prefix}{number}"),
+                            version: 0,
+                            value: part.to_vec(),
+                        },
+                    )
+                    .await?;
+            }
+            value = serde_json::Value::from(prefix).to_string().into_bytes();
+        }
+        self.control.swap(LOGS, ControlRow { name, version, value }).await
+    }
+
+    async fn decode<T: DeserializeOwned>(&self, mut row: ControlRow) -> Result<T, StoreError> {
+        if let Ok(prefix) = serde_json::from_slice::<String>(&row.value) {
+            row.value.clear();
+            for number in 0..u32::MAX {
+                let Some(part) = self.control.get(LOGS, format!("{prefix}{number}")).await? else {
+                    break;
+                };
+                row.value.extend(part.value);
+            }
+        }
+        stored::decode_json("an entry of a conversation", &row.value)
+    }
+
+    /// Frees the key, and then removes all rows of the conversation.
+    pub(super) async fn purge(&self, address: &Address) -> Result<(), StoreError> {
+        let (version, current) = self.head(&address.tenant, &address.key).await?;
+        if current.as_ref() == Some(address) {
+            rows::save(
+                &*self.control,
+                HEADS,
+                (&head_name(&address.tenant, &address.key), version),
+                &None::<Address>,
+            )
+            .await?;
+        }
+        self.changes(address).notify_waiters();
+        let prefix = format!("{}/", address.id);
+        self.remove_all(ControlSpace::UserNotes, &prefix).await?;
+        self.remove_all(LOGS, &prefix).await
+    }
+
+    pub(super) async fn remove_all(&self, space: ControlSpace, prefix: &str) -> Result<(), StoreError> {
+        loop {
+            let mut page = self.control.list(space, prefix.to_owned(), PAGE_ROWS).await?;
+            page.retain(|row| row.name.starts_with(prefix));
+            if page.is_empty() {
+                return Ok(());
+            }
+            for row in page {
+                self.control.remove(space, row.name, row.version).await?;
+            }
+        }
+    }
+}
+
+impl Log<'_> {
+    pub(super) async fn refresh(&mut self) -> Result<(), StoreError> {
+        loop {
+            let records = self.logs.records(&self.address, self.state.seq).await?;
+            let is_last = records.len() < PAGE_ROWS;
+            for Record {
+                at,
+                event,
+                attachment,
+            } in records
+            {
+                self.state.apply(at, event, attachment);
+            }
+            if is_last {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Appends an entry. If another writer was first, it reads that one's entries instead and returns `None`.
+    pub(super) async fn append(
+        &mut self,
+        event: ConversationEvent,
+        attachment: Attachment,
+    ) -> Result<Option<ConversationEntry>, StoreError> {
+        let seq = self.state.seq + 1;
+        let at = self.logs.clock.now();
+        let record = Record {
+            at,
+            event,
+            attachment,
+        };
+        if !self
+            .logs
+            .save(&self.address, self.address.entry(seq), 0, &record)
+            .await?
+        {
+            return self.refresh().await.map(|()| None);
+        }
+        self.state.apply(at, record.event.clone(), record.attachment);
+        self.logs.changes(&self.address).notify_waiters();
+        Ok(Some(ConversationEntry {
+            seq,
+            at,
+            event: record.event,
+        }))
+    }
+
+    /// Stores a snapshot if the last one is old.
+    pub(super) async fn checkpoint(&mut self) -> Result<(), StoreError> {
+        if self.state.seq >= self.snapshot_seq + SNAPSHOT_ENTRIES {
+            let is_saved = self
+                .logs
+                .save(
+                    &self.address,
+                    format!("{}/s", self.address.id),
+                    self.snapshot_version,
+                    &self.state,
+                )
+                .await?;
+            self.snapshot_version += u64::from(is_saved);
+            self.snapshot_seq = self.state.seq;
+        }
+        Ok(())
+    }
+}

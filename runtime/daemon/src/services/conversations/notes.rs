@@ -1,0 +1,83 @@
+//! The notes of agents on end users. They are apart from the knowledge, and never gossiped.
+
+use std::collections::BTreeMap;
+
+use anthill_contracts::codes;
+use anthill_contracts::digest::Digest;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::TenantId;
+use anthill_contracts::job::conversation::Remember;
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::control::{ControlSpace, ControlStore};
+use anthill_contracts::ports::store::StoreError;
+use anthill_contracts::stored;
+use serde::{Deserialize, Serialize};
+
+use super::log::Address;
+use crate::services::rows;
+
+const SPACE: ControlSpace = ControlSpace::UserNotes;
+const NOTES_MAX: usize = 32;
+
+/// The later edit wins, so that applying one again changes nothing. For the same reason, a deleted note keeps its row.
+#[derive(Serialize, Deserialize)]
+struct Note {
+    text: String,
+    edit: (Timestamp, usize),
+}
+
+/// The notes whose rows have this prefix.
+pub(super) struct Notes(pub(super) String);
+
+impl Notes {
+    pub(super) fn of_user(tenant: &TenantId, user: &str) -> Self {
+        Self(format!("{tenant}/{}/", Digest::of(user.as_bytes())))
+    }
+
+    /// A conversation without a user has its own notes.
+    pub(super) fn of(address: &Address, user: Option<&str>) -> Self {
+        user.map_or_else(
+            || Self(format!("{}/", address.id)),
+            |user| Self::of_user(&address.tenant, user),
+        )
+    }
+
+    pub(super) async fn read(
+        &self,
+        control: &dyn ControlStore,
+    ) -> Result<BTreeMap<String, String>, StoreError> {
+        let mut notes = BTreeMap::new();
+        for row in rows::in_pages(control, SPACE, &self.0, NOTES_MAX).await? {
+            let note: Note = stored::decode_json("a note", &row.value)?;
+            notes.extend((!note.text.is_empty()).then(|| (row.name[self.0.len()..].to_owned(), note.text)));
+        }
+        Ok(notes)
+    }
+
+    /// `edit` is the time of the call and its position in its turn.
+    pub(super) async fn write(
+        &self,
+        control: &dyn ControlStore,
+        Remember { name, text }: Remember,
+        edit: (Timestamp, usize),
+    ) -> Result<(), UserError> {
+        let row = format!("{}{name}", self.0);
+        let note = Note { text, edit };
+        loop {
+            let (version, known) = rows::load::<Note>(control, SPACE, &row).await?;
+            if known.is_some_and(|known| known.edit >= edit) {
+                return Ok(());
+            }
+            let others = self.read(control).await?;
+            if !note.text.is_empty() && others.len() >= NOTES_MAX && !others.contains_key(&name) {
+                return Err(UserError::new(
+                    &codes::REQUEST_INVALID,
+                    format!("there are {NOTES_MAX} notes already: delete one"),
+                ));
+            }
+            if rows::save(control, SPACE, (&row, version), &note).await? {
+                return Ok(());
+            }
+        }
+    }
+}

@@ -1,0 +1,230 @@
+//! Reads the outcome of a turn from its job, and applies the agent's notes, reminders and messages.
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::job::budget::Amount;
+use anthill_contracts::job::call::CallState;
+use anthill_contracts::job::conversation::{
+    CONVERSATION_TOOLS, DEFERRED, REMEMBER, REMIND, Remind, Reminder, SendMessage, TurnCall, TurnContext,
+};
+use anthill_contracts::job::step::StepKind;
+use anthill_contracts::ports::calls::CallFilter;
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::colony::JobReads;
+use anthill_contracts::ports::conversations::{ConversationEvent, MessageSource, NewMessage, TurnEnd};
+use anthill_contracts::ports::store::{JobRow, JobStatus};
+use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
+use anthill_contracts::{codes, stored};
+use anthill_supervisors::conversation::{Attachment, Sender, Turn};
+use anthill_text::line::shortened;
+
+use super::ConversationService;
+use super::log::Address;
+use super::notes::Notes;
+
+const READS_MAX: usize = 20;
+const CALL_CHARS_MAX: usize = 1000;
+const REMINDERS_MAX: usize = 32;
+
+/// Whether the same request may succeed later.
+pub(super) fn is_passing(problem: &UserError) -> bool {
+    anthill_api::status_of(problem.code).is_server_error()
+        || [&codes::TENANT_LIMIT, &codes::FENCED, &codes::OWNER_CHANGED].contains(&problem.code)
+}
+
+/// Returns the end of a turn that has no job to read.
+pub(super) fn failure(turn: &Turn, detail: String) -> ConversationEvent {
+    ended(
+        turn,
+        TurnEnd {
+            job_id: turn.job_id,
+            status: JobStatus::Failed,
+            text: String::new(),
+            detail,
+            calls: Vec::new(),
+            spent: Amount::ZERO,
+        },
+    )
+}
+
+const fn ended(turn: &Turn, end: TurnEnd) -> ConversationEvent {
+    match turn.to {
+        Some(to) => ConversationEvent::Reply { to, end },
+        None => ConversationEvent::Summary(end),
+    }
+}
+
+impl ConversationService {
+    /// Returns the entry for a job that has ended. Its calls are applied first, so a crash repeats them and loses none.
+    pub(super) async fn conclude(
+        &self,
+        address: &Address,
+        turn: &Turn,
+        job: JobRow,
+    ) -> Result<(ConversationEvent, Attachment), UserError> {
+        let jobs = self.jobs.reads(&turn.sender.caller);
+        let mut context = turn.spec.conversation.as_deref().cloned().unwrap_or_default();
+        let mut end = TurnEnd {
+            job_id: Some(job.job_id),
+            status: job.status,
+            text: String::new(),
+            detail: String::new(),
+            calls: Vec::new(),
+            spent: job.spent,
+        };
+        for (position, (at, mut call)) in calls_of(&*jobs, &job).await?.into_iter().enumerate() {
+            if CONVERSATION_TOOLS.contains(&&*call.tool) && call.result == DEFERRED {
+                match self
+                    .apply(address, turn, &mut context, &call, (at, position))
+                    .await
+                {
+                    Ok(()) => call.result.clear(),
+                    Err(problem) if is_passing(&problem) => return Err(problem),
+                    Err(problem) => {
+                        call.state = CallState::Failed;
+                        call.result = problem.message;
+                    }
+                }
+            }
+            end.calls.push(TurnCall {
+                arguments: shortened(&call.arguments, CALL_CHARS_MAX),
+                result: shortened(&call.result, CALL_CHARS_MAX),
+                ..call
+            });
+        }
+        if job.status != JobStatus::Succeeded {
+            end.detail = turn.stop.clone().or(job.detail).unwrap_or_default();
+        } else if let Some(output) = job.output {
+            String::from_utf8_lossy(jobs.body(job.job_id, output).await?.bytes())
+                .trim_end()
+                .clone_into(&mut end.text);
+        }
+        Ok((ended(turn, end), Attachment::Reminders(context.reminders)))
+    }
+
+    async fn apply(
+        &self,
+        address: &Address,
+        turn: &Turn,
+        context: &mut TurnContext,
+        call: &TurnCall,
+        edit: (Timestamp, usize),
+    ) -> Result<(), UserError> {
+        let invalid = |error: serde_json::Error| UserError::new(&codes::REQUEST_INVALID, error);
+        match &*call.tool {
+            REMEMBER => {
+                Notes::of(address, context.user.as_deref())
+                    .write(
+                        &*self.logs.control,
+                        serde_json::from_str(&call.arguments).map_err(invalid)?,
+                        edit,
+                    )
+                    .await
+            }
+            REMIND => {
+                let Remind { name, text, seconds } =
+                    serde_json::from_str(&call.arguments).map_err(invalid)?;
+                let was_pending = context.reminders.remove(&name).is_some();
+                if text.is_empty() {
+                    return was_pending.then_some(()).ok_or_else(|| {
+                        UserError::new(&codes::REQUEST_INVALID, "no such reminder is pending")
+                    });
+                }
+                if context.reminders.len() >= REMINDERS_MAX {
+                    return Err(UserError::new(
+                        &codes::REQUEST_INVALID,
+                        format!("there are {REMINDERS_MAX} reminders already: cancel one"),
+                    ));
+                }
+                context.reminders.insert(
+                    name,
+                    Reminder {
+                        due: Timestamp(edit.0.0 + 1000 * u64::from(seconds.max(1))),
+                        text,
+                    },
+                );
+                Ok(())
+            }
+            _ => {
+                let SendMessage { to, text } = serde_json::from_str(&call.arguments).map_err(invalid)?;
+                if !context.peers.contains(&to) {
+                    return Err(UserError::new(
+                        &codes::CALLER_REFUSED,
+                        format!("`{to}` is not in `peers`"),
+                    ));
+                }
+                // A task that was tried twice sends its message once.
+                let id = Digest::of(format!("{}/{}/{text}", address.id, turn.seq).as_bytes());
+                let message = NewMessage {
+                    text,
+                    id: Some(id.to_string()),
+                    ..NewMessage::default()
+                };
+                let sender = Sender {
+                    hops: turn.sender.hops + 1,
+                    ..turn.sender.clone()
+                };
+                self.send(&to, message, MessageSource::Peer(address.key.clone()), sender)
+                    .await
+                    .map(drop)
+            }
+        }
+    }
+}
+
+/// Returns a job's ledger, its calls of the conversation's tools and its latest reads, by time.
+async fn calls_of(jobs: &dyn JobReads, job: &JobRow) -> Result<Vec<(Timestamp, TurnCall)>, UserError> {
+    let mut ledger = jobs
+        .calls(CallFilter {
+            job_id: Some(job.job_id),
+            rows_max: i32::MAX as usize,
+            ..CallFilter::default()
+        })
+        .await?;
+    let mut calls = Vec::new();
+    for step in jobs.steps(job.job_id).await?.into_iter().rev() {
+        let StepKind::Tool { call_id, tool, ok } = step.kind else {
+            continue;
+        };
+        let entry = ledger.iter().position(|entry| entry.row.call_id == call_id);
+        if entry.map_or(
+            calls.len() >= READS_MAX && !CONVERSATION_TOOLS.contains(&&*tool),
+            |entry| !ok || ledger[entry].row.effect.writes(),
+        ) {
+            continue;
+        }
+        let asked: ToolCall =
+            stored::decode_json("a tool call", jobs.body(job.job_id, step.request).await?.bytes())?;
+        let output: ToolOutput = stored::decode_json(
+            "a tool's result",
+            jobs.body(job.job_id, step.answer).await?.bytes(),
+        )?;
+        // An approver may have edited them.
+        let arguments = entry
+            .map_or(asked.args, |entry| ledger.remove(entry).arguments)
+            .to_string();
+        calls.push((
+            step.at,
+            TurnCall {
+                tool,
+                arguments,
+                state: if ok { CallState::Done } else { CallState::Failed },
+                result: output.text,
+            },
+        ));
+    }
+    calls.reverse();
+    calls.extend(ledger.into_iter().map(|entry| {
+        (
+            entry.row.at,
+            TurnCall {
+                tool: entry.row.tool,
+                arguments: entry.arguments.to_string(),
+                state: entry.row.state,
+                result: entry.result.unwrap_or(entry.row.detail),
+            },
+        )
+    }));
+    calls.sort_by_key(|(at, _)| *at);
+    Ok(calls)
+}

@@ -1,0 +1,167 @@
+//! Adds the messages of people and agents to mailboxes.
+
+use std::sync::Arc;
+
+use anthill_contracts::codes;
+use anthill_contracts::digest::Digest;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::ports::conversations::{
+    ConversationEntry, ConversationEvent, ConversationSettings, MessageSource, NewMessage, check_label,
+};
+use anthill_contracts::ports::identity::{Caller, Role};
+use anthill_supervisors::conversation::{Attachment, Sender, not_found};
+
+use super::ConversationService;
+use super::log::{LOGS, Log};
+use crate::services::rows;
+
+const TEXT_BYTES_MAX: usize = 64 * 1024;
+
+impl ConversationService {
+    pub(super) async fn send(
+        &self,
+        key: &str,
+        mut message: NewMessage,
+        from: MessageSource,
+        sender: Sender,
+    ) -> Result<ConversationEntry, UserError> {
+        check_label("key", key)?;
+        message.id.iter().try_for_each(|id| check_label("`id`", id))?;
+        if message.text.trim().is_empty() || message.text.len() > TEXT_BYTES_MAX {
+            return Err(UserError::new(
+                &codes::REQUEST_INVALID,
+                format!("invalid `text`: expected up to {TEXT_BYTES_MAX} bytes that are not all spaces"),
+            ));
+        }
+        let mut log = self
+            .open_for(key, message.settings.as_mut(), &sender.caller)
+            .await?;
+        let entry = loop {
+            if let Some(entry) = self.earlier(&log, &message).await? {
+                break entry;
+            }
+            log.state.admit(&message, &sender)?;
+            let settings = message
+                .settings
+                .clone()
+                .map(Arc::new)
+                .filter(|new| log.state.settings.as_ref() != Some(new));
+            let event = ConversationEvent::Message {
+                text: message.text.clone(),
+                id: message.id.clone(),
+                from: from.clone(),
+                if_busy: message.if_busy,
+            };
+            if let Some(entry) = log
+                .append(event, Attachment::Sender(sender.clone(), settings))
+                .await?
+            {
+                break entry;
+            }
+        };
+        self.wake(&log.address, entry.seq).await?;
+        Ok(entry)
+    }
+
+    /// Opens or creates a conversation, and checks its new settings.
+    async fn open_for(
+        &self,
+        key: &str,
+        mut settings: Option<&mut ConversationSettings>,
+        caller: &Caller,
+    ) -> Result<Log<'_>, UserError> {
+        let tenant = caller.acting_tenant();
+        if let Some(settings) = &mut settings {
+            if caller.tenant.is_none() && settings.job.tenant != tenant {
+                return Err(UserError::new(
+                    &codes::REQUEST_INVALID,
+                    "choose the tenant of a conversation with the header `anthill-tenant`",
+                ));
+            }
+            settings.job.tenant = tenant.clone();
+        }
+        let mut unchecked = settings.as_deref();
+        loop {
+            let (version, address) = self.logs.head(&tenant, key).await?;
+            let log = match address {
+                Some(address) => Some(self.logs.open(address).await?),
+                None if settings.is_none() => return Err(not_found(key)),
+                None => None,
+            };
+            let known = log.as_ref().and_then(|log| log.state.settings.as_deref());
+            if let Some(new) = unchecked.take().filter(|new| known != Some(new)) {
+                self.check(new, caller).await?;
+            }
+            if let Some(log) = log {
+                return Ok(log);
+            }
+            self.logs.create(&tenant, key, version).await?;
+        }
+    }
+
+    async fn check(&self, settings: &ConversationSettings, caller: &Caller) -> Result<(), UserError> {
+        settings
+            .user
+            .iter()
+            .chain(&settings.peers)
+            .try_for_each(|label| check_label("user or peer", label))?;
+        let job = &*settings.job;
+        if !job.goal.is_empty() || job.draft || job.rows.is_some() || job.workspace.is_some() {
+            return Err(UserError::new(
+                &codes::REQUEST_INVALID,
+                "the job of a conversation cannot have `goal`, `draft`, `rows` or `workspace`",
+            ));
+        }
+        if settings.learns && caller.role < Role::Operator {
+            return Err(UserError::new(
+                &codes::CALLER_REFUSED,
+                "`learns` requires the role operator",
+            ));
+        }
+        self.jobs
+            .control(caller)
+            .forecast(JobSpec {
+                goal: "Hello".to_owned(),
+                ..job.clone()
+            })
+            .await
+            .map(drop)
+    }
+
+    /// Returns the entry of a message with the same ID. Before the first try to append one, a row notes where to start searching.
+    async fn earlier(
+        &self,
+        log: &Log<'_>,
+        message: &NewMessage,
+    ) -> Result<Option<ConversationEntry>, UserError> {
+        let Some(wanted) = &message.id else {
+            return Ok(None);
+        };
+        let name = format!("{}/m/{}", log.address.id, Digest::of(wanted.as_bytes()));
+        if rows::save(&*self.logs.control, LOGS, (&name, 0), &log.state.seq).await? {
+            return Ok(None);
+        }
+        let mut after = rows::load(&*self.logs.control, LOGS, &name).await?.1.unwrap_or(0);
+        loop {
+            let entries = self.logs.entries(&log.address, after).await?;
+            let Some(last) = entries.last() else {
+                return Ok(None);
+            };
+            after = last.seq;
+            for entry in entries {
+                if let ConversationEvent::Message { id, text, .. } = &entry.event
+                    && *id == message.id
+                {
+                    if *text != message.text {
+                        return Err(UserError::new(
+                            &codes::SUBMISSION_DIFFERS,
+                            "a different message was sent with this `id`",
+                        ));
+                    }
+                    return Ok(Some(entry));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,403 @@
+//! The state of a conversation, as a pure function of its log.
+//!
+//! The job of a turn depends only on the log up to the turn's start, so every node that submits it submits the same one.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::{JobId, ModelName};
+use anthill_contracts::job::budget::{Amount, Dimension, Limits};
+use anthill_contracts::job::conversation::{PastTurn, Reminder, TurnContext};
+use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::status::JobStatus;
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::conversations::{
+    ConversationEvent, ConversationRow, ConversationSettings, IfBusy, MessageSource, NewMessage, TurnEnd,
+};
+use anthill_contracts::ports::identity::Caller;
+use serde::{Deserialize, Serialize};
+
+const MAILBOX_MAX: usize = 32;
+/// The longest chain of messages between agents.
+const HOPS_MAX: u32 = 8;
+/// The number of turns from which a history is summarized, however short they are.
+const TURNS_MAX: usize = 50;
+/// The latest turns, which a summary leaves as they are unless they are long.
+const TURNS_KEPT: usize = 2;
+
+/// On whose behalf a turn runs.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Sender {
+    /// Who sent the message, or the one that led to it.
+    pub caller: Caller,
+    /// The number of agents that it has passed.
+    pub hops: u32,
+}
+
+/// The part of an entry that readers do not get.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Attachment {
+    /// There is none.
+    #[default]
+    None,
+    /// A message's sender, and any new settings.
+    Sender(Sender, Option<Arc<ConversationSettings>>),
+    /// The notes at the start of a turn.
+    Notes(BTreeMap<String, String>),
+    /// The number of the frame at which a job has paused.
+    Pause(u64),
+    /// The reminders after a turn.
+    Reminders(BTreeMap<String, Reminder>),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Queued {
+    seq: u64,
+    text: String,
+    sender: Sender,
+}
+
+/// The current turn or summary.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Turn {
+    /// The number of the entry that started it.
+    pub seq: u64,
+    /// The number of its message; `None` for a summary.
+    pub to: Option<u64>,
+    /// On whose behalf it runs.
+    pub sender: Sender,
+    /// The job to submit.
+    pub spec: Arc<JobSpec>,
+    /// That job's ID, once it is recorded.
+    pub job_id: Option<JobId>,
+    /// The frame of the last recorded wait; 0 for a wait before the submission.
+    pub pause: Option<u64>,
+    /// Why it must be cancelled.
+    pub stop: Option<String>,
+}
+
+/// A conversation after some entries.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Conversation {
+    /// The number of the last entry.
+    pub seq: u64,
+    /// Set by the first message.
+    pub settings: Option<Arc<ConversationSettings>>,
+    /// What is in progress.
+    pub turn: Option<Turn>,
+    /// Whether it is being deleted.
+    pub is_deleted: bool,
+    /// `now` is the time of the last entry.
+    context: TurnContext,
+    /// The first message stays until its turn has ended.
+    mailbox: VecDeque<Queued>,
+    reminder_senders: BTreeMap<String, Sender>,
+    has_tried_summary: bool,
+    spent: Amount,
+}
+
+impl Conversation {
+    /// Creates one without entries.
+    pub fn new(key: String) -> Self {
+        Self {
+            context: TurnContext {
+                key,
+                ..TurnContext::default()
+            },
+            ..Self::default()
+        }
+    }
+
+    /// Returns what callers see of it, if it exists for them.
+    pub fn row(&self) -> Option<ConversationRow> {
+        Some(ConversationRow {
+            user: self.settings.as_ref().filter(|_| !self.is_deleted)?.user.clone(),
+            key: self.context.key.clone(),
+            seq: self.seq,
+            updated_at: self.context.now,
+            pending: self.mailbox.len(),
+            job_id: self.turn.as_ref().and_then(|turn| turn.job_id),
+            spent: self.spent,
+            reminders: self.context.reminders.clone(),
+        })
+    }
+
+    /// Checks that a message may be added now.
+    pub fn admit(&self, message: &NewMessage, sender: &Sender) -> Result<(), UserError> {
+        let settings = message
+            .settings
+            .as_ref()
+            .or(self.settings.as_deref())
+            .ok_or_else(|| not_found(&self.context.key))?;
+        if self
+            .settings
+            .as_ref()
+            .is_some_and(|known| known.user != settings.user)
+        {
+            return Err(UserError::new(
+                &codes::REQUEST_INVALID,
+                "the conversation has another `user`: name that one, or choose another key",
+            ));
+        }
+        let cause = if self.is_deleted {
+            "it is being deleted".to_owned()
+        } else if sender.hops > HOPS_MAX {
+            format!("a chain of agents' messages ends after {HOPS_MAX}")
+        } else if self.mailbox.len() >= MAILBOX_MAX {
+            format!("{MAILBOX_MAX} messages wait for a reply")
+        } else if message.if_busy == IfBusy::Reject && !self.mailbox.is_empty() {
+            "it is busy".to_owned()
+        } else if let Some(cause) = exhaustion(&self.budget(settings)) {
+            cause
+        } else {
+            return Ok(());
+        };
+        Err(UserError::new(
+            &codes::CONVERSATION_CLOSED,
+            format!("the conversation rejected the message: {cause}"),
+        ))
+    }
+
+    /// Returns the entry that is due between turns. The shell attaches the notes to a start.
+    pub fn next(&self, now: Timestamp) -> Option<(ConversationEvent, Attachment)> {
+        let settings = self.settings.as_ref()?;
+        let earliest = self
+            .context
+            .reminders
+            .iter()
+            .min_by_key(|(_, reminder)| reminder.due);
+        if let Some((name, reminder)) =
+            earliest.filter(|(_, reminder)| reminder.due <= now && self.mailbox.len() < MAILBOX_MAX)
+        {
+            let event = ConversationEvent::Message {
+                text: reminder.text.clone(),
+                id: None,
+                from: MessageSource::Reminder(name.clone()),
+                if_busy: IfBusy::Queue,
+            };
+            return Some((
+                event,
+                Attachment::Sender(self.reminder_senders.get(name)?.clone(), None),
+            ));
+        }
+        let event = match self.mailbox.front() {
+            Some(first) => {
+                let has_model = *settings.job.usual_model(None) != ModelName::default();
+                let needs_summary =
+                    has_model && !self.has_tried_summary && exceeds(&self.context.history, &settings.job, 4);
+                ConversationEvent::Started {
+                    to: (!needs_summary).then_some(first.seq),
+                }
+            }
+            None if self.due()? <= now => ConversationEvent::Deleted,
+            None => return None,
+        };
+        Some((event, Attachment::None))
+    }
+
+    /// Returns the time of the next reminder, or else of its expiry.
+    pub fn due(&self) -> Option<Timestamp> {
+        self.context
+            .reminders
+            .values()
+            .map(|reminder| reminder.due)
+            .min()
+            .or_else(|| {
+                let keep = self.settings.as_ref()?.keep?.0;
+                // Rounded up, so that most turns need no new timer.
+                self.context
+                    .now
+                    .0
+                    .checked_add(keep)?
+                    .checked_next_multiple_of(1 + keep / 32)
+                    .map(Timestamp)
+            })
+    }
+
+    /// Applies the next entry.
+    pub fn apply(&mut self, at: Timestamp, event: ConversationEvent, attachment: Attachment) {
+        self.seq += 1;
+        self.context.now = at;
+        match (event, attachment, &mut self.turn) {
+            (
+                ConversationEvent::Message {
+                    text, from, if_busy, ..
+                },
+                Attachment::Sender(sender, settings),
+                turn,
+            ) => {
+                if let Some(turn) = turn
+                    .as_mut()
+                    .filter(|turn| turn.to.is_some() && if_busy == IfBusy::Interrupt)
+                {
+                    turn.stop = Some("interrupted by a later message".to_owned());
+                }
+                let text = match from {
+                    MessageSource::User => text,
+                    MessageSource::Peer(key) => {
+                        format!("[From the agent of the conversation `{key}`] {text}")
+                    }
+                    MessageSource::Reminder(name) => {
+                        self.context.reminders.remove(&name);
+                        format!("[Your reminder `{name}` is due] {text}")
+                    }
+                };
+                self.settings = settings.or(self.settings.take());
+                self.mailbox.push_back(Queued {
+                    seq: self.seq,
+                    text,
+                    sender,
+                });
+            }
+            (ConversationEvent::Started { to }, Attachment::Notes(notes), _) => {
+                self.turn = self.start(to, notes);
+            }
+            (ConversationEvent::Submitted { job_id }, _, Some(turn)) => turn.job_id = Some(job_id),
+            (ConversationEvent::Waiting { .. }, Attachment::Pause(frame), Some(turn)) => {
+                turn.pause = Some(frame);
+            }
+            (ConversationEvent::Stopped { detail }, _, Some(turn)) => turn.stop = Some(detail),
+            (ConversationEvent::Reply { end, .. } | ConversationEvent::Summary(end), attachment, _) => {
+                self.end(end, attachment);
+            }
+            (ConversationEvent::Deleted, _, turn) => {
+                self.is_deleted = true;
+                if let Some(turn) = turn {
+                    turn.stop = Some("the conversation was deleted".to_owned());
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns the limits of the next job.
+    fn budget(&self, settings: &ConversationSettings) -> Limits {
+        Limits::from_fn(|dimension| {
+            let left = settings
+                .budget
+                .get(dimension)
+                .map(|limit| limit.saturating_sub(self.spent.get(dimension)));
+            left.into_iter().chain(settings.job.budget.get(dimension)).min()
+        })
+    }
+
+    fn start(&self, to: Option<u64>, notes: BTreeMap<String, String>) -> Option<Turn> {
+        let settings = self.settings.as_ref()?;
+        let message = self.mailbox.front()?;
+        let mut context = TurnContext {
+            notes,
+            user: settings.user.clone(),
+            peers: settings.peers.clone(),
+            ..self.context.clone()
+        };
+        let mut spec = JobSpec::clone(&settings.job);
+        if to.is_none() {
+            let older = context.history.len().saturating_sub(TURNS_KEPT);
+            if !exceeds(&context.history[older..], &spec, 2) {
+                context.history.truncate(older);
+            }
+        }
+        // People paste text with escape codes, which a goal must not have.
+        spec.goal = message.text.replace(
+            |letter: char| letter.is_control() && !"\n\r\t".contains(letter),
+            "\u{fffd}",
+        );
+        spec.budget = self.budget(settings);
+        spec.knowledge.used &= settings.learns;
+        spec.conversation = Some(Arc::new(context));
+        Some(Turn {
+            seq: self.seq,
+            to,
+            sender: message.sender.clone(),
+            spec: Arc::new(spec),
+            job_id: None,
+            pause: None,
+            stop: None,
+        })
+    }
+
+    fn end(&mut self, end: TurnEnd, attachment: Attachment) {
+        let Some(turn) = self.turn.take() else { return };
+        let context = &mut self.context;
+        self.spent = self.spent.plus(end.spent);
+        self.has_tried_summary = turn.to.is_none();
+        if turn.to.is_none() {
+            if let Some(summarized) = turn
+                .spec
+                .conversation
+                .as_ref()
+                .filter(|_| end.status == JobStatus::Succeeded)
+            {
+                context.history.drain(..summarized.history.len());
+                context.summary = end.text;
+            }
+            return;
+        }
+        if let Attachment::Reminders(reminders) = attachment {
+            self.reminder_senders
+                .retain(|name, _| reminders.contains_key(name));
+            for (name, _) in reminders
+                .iter()
+                .filter(|(name, reminder)| context.reminders.get(*name) != Some(reminder))
+            {
+                self.reminder_senders.insert(name.clone(), turn.sender.clone());
+            }
+            context.reminders = reminders;
+        }
+        self.mailbox.pop_front();
+        let reply = if end.text.trim().is_empty() {
+            format!(
+                "[No reply: the turn's status is {}]",
+                serde_json::json!(end.status)
+            )
+        } else {
+            end.text
+        };
+        context.history.push(PastTurn {
+            message: turn.spec.goal.clone(),
+            calls: end.calls,
+            reply,
+        });
+        // This is reached without a model for summaries, or if they keep failing.
+        while exceeds(&context.history[..context.history.len() - 1], &turn.spec, 12) {
+            context.history.remove(0);
+            context.omitted += 1;
+        }
+    }
+}
+
+/// Whether turns take more than this many sixteenths of a job's context, at four bytes for a token, or are as much too many.
+fn exceeds(turns: &[PastTurn], job: &JobSpec, sixteenths: usize) -> bool {
+    let of_calls: usize = turns
+        .iter()
+        .flat_map(|turn| &turn.calls)
+        .map(|call| call.arguments.len() + call.result.len())
+        .sum();
+    let of_texts: usize = turns
+        .iter()
+        .map(|turn| turn.message.len() + turn.reply.len())
+        .sum();
+    4 * (of_calls + of_texts) > sixteenths * job.work.context_tokens_max as usize
+        || 4 * turns.len() > sixteenths * TURNS_MAX
+}
+
+/// Returns why no turn can run with what is left of a budget.
+pub fn exhaustion(left: &Limits) -> Option<String> {
+    let dimension = Dimension::ALL
+        .into_iter()
+        .find(|dimension| left.get(*dimension) == Some(0))?;
+    Some(format!(
+        "its budget for `{dimension}` is used up; raise `settings.budget`"
+    ))
+}
+
+/// Returns the error for an unknown key.
+pub fn not_found(key: &str) -> UserError {
+    UserError::new(
+        &codes::CONVERSATION_NOT_FOUND,
+        format!("conversation `{key}` not found"),
+    )
+}

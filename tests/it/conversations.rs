@@ -1,0 +1,270 @@
+//! Conversations on a real daemon, with a model that does what each message says.
+
+use std::time::Duration;
+
+use anthill_kit::cli::Workplace;
+use anthill_kit::http::Reply;
+use anthill_kit::model_server::{Call, ModelServer, Protocol, Response, ToolAsk};
+use anthill_kit::served::Served;
+use anthill_kit::wait::wait_for;
+use serde_json::{Value, json};
+
+use crate::manual;
+
+/// `call TOOL ARGUMENTS` calls a tool, `hang` never ends, and `bounce` is sent on to `a`. Any other message is repeated.
+fn play(call: &Call) -> Response {
+    if call.target() == "/refund" {
+        return Response::status(200, "text/plain", "paid");
+    }
+    let user = call.user();
+    let text = user.trim_end().lines().last().unwrap_or_default();
+    let bounce = text
+        .ends_with("bounce")
+        .then_some(("send_message", r#"{"to":"a","text":"bounce"}"#));
+    let asked = text
+        .split_once("call ")
+        .and_then(|(_, rest)| rest.split_once(' '))
+        .or(bounce);
+    match asked.filter(|_| call.tool_outcomes().is_empty()) {
+        Some((name, args)) => call.asks(&[ToolAsk { id: "c", name, args }]),
+        None if text.starts_with("hang") => Response::stream("")
+            .then_pause(Duration::from_mins(10))
+            .then("\n"),
+        None => call.says(format!("re: {text}")),
+    }
+}
+
+struct Rig {
+    model: ModelServer,
+    daemon: Served,
+    key: String,
+}
+
+impl Rig {
+    fn start() -> Self {
+        let model = ModelServer::start(play);
+        let place = Workplace::default();
+        let host = model.url().replace("http://", "");
+        place.write("bot/bundle.toml", "name = 'bot'");
+        place.write(
+            "bot/roles/bot.md",
+            "---\ntools: [remember, remind, send_message, refund]\n---\nHelp.",
+        );
+        place.write("bot/tools/refund.toml", format!("description = 'Pays.'\neffect = 'irreversible'\nurl = 'http://{host}/refund'\nhosts = ['{host}']"));
+        let daemon = Served::start_in(
+            place,
+            &format!("bundles.bot = 'bot'\n{}", model.config(Protocol::Openai, "")),
+        );
+        let key = daemon.key("app", "developer", "default");
+        Self { model, daemon, key }
+    }
+
+    fn ask(&self, method: &str, path: &str, body: Option<&Value>) -> Reply {
+        self.daemon.call(
+            (method, &format!("/v1/conversations{path}")),
+            Some(&self.key),
+            body,
+        )
+    }
+
+    fn send(&self, key: &str, message: &Value) -> Reply {
+        self.ask("POST", &format!("/{key}/messages"), Some(message))
+    }
+
+    fn open(&self, key: &str, text: &str, mut settings: Value) -> Reply {
+        for (name, value) in [("name", "bot"), ("bundle", "bot"), ("model", "fake/m")] {
+            settings["job"][name] = value.into();
+        }
+        self.send(key, &json!({ "text": text, "settings": settings }))
+    }
+
+    /// Waits for the first entries of one kind.
+    fn entries(&self, key: &str, kind: &str, count: usize) -> Vec<Value> {
+        let mut found = Vec::new();
+        let mut after = 0;
+        wait_for(kind, || {
+            let page = self
+                .ask("GET", &format!("/{key}/entries?after={after}&wait_ms=1000"), None)
+                .json();
+            let rows = page["rows"].as_array().unwrap_or_else(|| panic!("{page}"));
+            after += rows.len();
+            found.extend(rows.iter().filter(|row| row["kind"] == kind).cloned());
+            found.get(..count).map(<[Value]>::to_vec)
+        })
+    }
+
+    fn reply(&self, key: &str, number: usize) -> Value {
+        self.entries(key, "reply", number).remove(number - 1)
+    }
+
+    fn prompt(&self) -> String {
+        self.model.calls().last().map(Call::user).unwrap_or_default()
+    }
+}
+
+#[test]
+fn concurrent_messages_are_answered_once_and_in_order_across_a_kill() {
+    let mut rig = Rig::start();
+    assert_eq!(rig.open("a", "hang", json!({})).status, 200);
+    std::thread::scope(|scope| {
+        for _ in 0..2 {
+            scope.spawn(|| {
+                for number in 1..32 {
+                    assert_eq!(
+                        rig.send(
+                            "a",
+                            &json!({ "text": format!("m{number}"), "id": number.to_string() })
+                        )
+                        .status,
+                        200
+                    );
+                }
+            });
+        }
+    });
+    assert_eq!(rig.send("a", &json!({ "text": "full" })).json()["code"], "AH0410");
+    assert!(
+        rig.send("a", &json!({ "text": "other", "id": "1" }))
+            .text()
+            .contains("a different message")
+    );
+    rig.entries("a", "submitted", 1);
+    rig.daemon.restart();
+    rig.ask("POST", "/a/stop", None);
+    let replies = rig.entries("a", "reply", 32);
+    assert_eq!(replies[0]["status"], "cancelled");
+    for (number, reply) in replies.iter().enumerate().skip(1) {
+        assert_eq!(reply["text"], format!("re: m{number}"));
+    }
+    assert!(rig.prompt().starts_with("hang\nm1\nm2\n"));
+    assert_eq!(rig.ask("GET", "", None).json()["rows"][0]["pending"], 0);
+}
+
+#[test]
+fn an_interrupt_after_an_approval_keeps_the_write_in_the_history() {
+    let rig = Rig::start();
+    let opened = rig.open("a", "hang after call refund {}", json!({}));
+    assert_eq!(opened.status, 200, "{}", opened.text());
+    rig.entries("a", "waiting", 1);
+    assert_eq!(
+        rig.send("a", &json!({ "text": "no", "if_busy": "reject" }))
+            .status,
+        409
+    );
+    let waiting = rig.daemon.admin(("GET", "/v1/approvals"), None).json();
+    let id = waiting["rows"][0]["approval"]["approval_id"]
+        .as_str()
+        .expect("an approval");
+    assert_eq!(
+        rig.daemon
+            .admin(("POST", &format!("/v1/approvals/{id}/approve")), None)
+            .status,
+        200
+    );
+    wait_for("the request after the write", || {
+        rig.model.calls().get(2).map(drop)
+    });
+    rig.send("a", &json!({ "text": "well?", "if_busy": "interrupt" }));
+    assert_eq!(
+        rig.reply("a", 1)["calls"],
+        json!([{ "tool": "refund", "arguments": "{}", "state": "done", "result": "paid" }])
+    );
+    assert_eq!(rig.reply("a", 2)["text"], "re: well?");
+    assert!(rig.prompt().contains("paid"));
+}
+
+#[test]
+fn notes_follow_one_user_and_conversations_stay_in_their_tenant() {
+    let rig = Rig::start();
+    rig.open(
+        "a",
+        r#"call remember {"name":"town","text":"Delft"}"#,
+        json!({ "user": "ada" }),
+    );
+    rig.reply("a", 1);
+    assert_eq!(rig.open("a", "hi", json!({ "user": "bob" })).status, 400);
+    assert_eq!(rig.open("z", "hi", json!({ "learns": true })).status, 403);
+    let stranger = rig.daemon.key("other", "developer", "other");
+    assert_eq!(
+        rig.daemon
+            .call(("GET", "/v1/conversations/a/entries"), Some(&stranger), None)
+            .status,
+        404
+    );
+    for (user, knows) in [("bob", false), ("ada", true), ("ada", false)] {
+        assert_eq!(rig.ask("DELETE", "/a", None).status, 200);
+        assert_eq!(rig.open("a", "hi", json!({ "user": user })).json()["seq"], 1);
+        rig.reply("a", 1);
+        assert_eq!(rig.prompt().contains("Delft"), knows, "{user}");
+        rig.daemon
+            .admin(("DELETE", &format!("/v1/users/{user}/notes")), None);
+    }
+}
+
+#[test]
+fn a_reminder_survives_a_kill_and_delays_the_expiry_until_it_is_cancelled() {
+    let mut rig = Rig::start();
+    rig.open(
+        "a",
+        r#"call remind {"name":"late","text":"never","seconds":9999}"#,
+        json!({ "keep": "1s" }),
+    );
+    rig.send(
+        "a",
+        &json!({ "text": r#"call remind {"name":"soon","text":"now","seconds":2}"# }),
+    );
+    rig.reply("a", 2);
+    rig.daemon.restart();
+    assert_eq!(rig.reply("a", 3)["text"], "re: [Your reminder `soon` is due] now");
+    assert!(rig.prompt().contains("Reminder \"late\" at "));
+    rig.send(
+        "a",
+        &json!({ "text": r#"call remind {"name":"late","text":"","seconds":0}"# }),
+    );
+    wait_for("the expiry", || {
+        (rig.ask("GET", "/a", None).status == 404).then_some(())
+    });
+}
+
+#[test]
+fn messages_between_agents_end_with_their_peers_their_chain_and_the_budget() {
+    let rig = Rig::start();
+    rig.open("a", "bounce", json!({ "peers": ["a"] }));
+    assert!(rig.reply("a", 9)["calls"].to_string().contains("ends after 8"));
+    rig.open("b", "bounce", json!({ "peers": ["c"], "budget": { "steps": 3 } }));
+    assert_eq!(rig.reply("b", 1)["calls"][0]["result"], "`a` is not in `peers`");
+    rig.send("b", &json!({ "text": "bounce" }));
+    wait_for("the end of the turn", || {
+        (rig.ask("GET", "/b", None).json()["pending"] == 0).then_some(())
+    });
+    assert!(
+        rig.send("b", &json!({ "text": "hi" }))
+            .text()
+            .contains("is used up")
+    );
+}
+
+#[test]
+fn a_long_history_is_summarized_for_the_model_and_whole_in_the_log() {
+    let rig = Rig::start();
+    let long = "\"".repeat(40_000);
+    rig.open("a", &long, json!({}));
+    rig.send("a", &json!({ "text": "hi" }));
+    assert_eq!(rig.reply("a", 2)["text"], "re: hi");
+    assert!(rig.model.calls()[1].user().contains(&long));
+    assert!(rig.prompt().len() < 1000 && rig.prompt().contains("Summary of older turns: re: Summarize"));
+    assert_eq!(rig.reply("a", 1)["text"], format!("re: {long}"));
+}
+
+#[test]
+fn the_guide_chats_without_a_daemon_and_continues_later() {
+    let model = ModelServer::start(play);
+    let place = Workplace::default();
+    model.configure(&place, Protocol::Openai, "");
+    let script = manual::commands("docs/guides/conversations.md")
+        .replace("anthropic/MODEL", "fake/m --config anthill.toml");
+    for _ in 0..2 {
+        assert!(manual::follow(&place, &script).contains("re: I live in Delft."));
+    }
+    assert_eq!(model.calls()[1].user().matches("Delft").count(), 2);
+}
