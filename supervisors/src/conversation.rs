@@ -58,6 +58,9 @@ struct Queued {
     seq: u64,
     text: String,
     sender: Sender,
+    at: Timestamp,
+    /// Why its turn must be cancelled.
+    stop: Option<String>,
 }
 
 /// The current turn or summary.
@@ -125,6 +128,14 @@ impl Conversation {
         })
     }
 
+    /// Returns the number and sender of the first message without a reply, unless it was stopped.
+    pub fn current(&self) -> Option<(u64, &Sender)> {
+        self.mailbox
+            .front()
+            .filter(|first| first.stop.is_none())
+            .map(|first| (first.seq, &first.sender))
+    }
+
     /// Checks that a message may be added now.
     pub fn admit(&self, message: &NewMessage, sender: &Sender) -> Result<(), UserError> {
         let settings = message
@@ -139,7 +150,7 @@ impl Conversation {
         {
             return Err(UserError::new(
                 &codes::REQUEST_INVALID,
-                "the conversation has another `user`: name that one, or choose another key",
+                "the `user` of a conversation cannot change: repeat that of its first message, or choose another key",
             ));
         }
         let cause = if self.is_deleted {
@@ -164,14 +175,18 @@ impl Conversation {
     /// Returns the entry that is due between turns. The shell attaches the notes to a start.
     pub fn next(&self, now: Timestamp) -> Option<(ConversationEvent, Attachment)> {
         let settings = self.settings.as_ref()?;
+        // A message that came before a reminder was due may cancel it.
+        let is_due = |due| {
+            due <= now
+                && self.mailbox.len() < MAILBOX_MAX
+                && self.mailbox.iter().all(|queued| queued.at > due)
+        };
         let earliest = self
             .context
             .reminders
             .iter()
             .min_by_key(|(_, reminder)| reminder.due);
-        if let Some((name, reminder)) =
-            earliest.filter(|(_, reminder)| reminder.due <= now && self.mailbox.len() < MAILBOX_MAX)
-        {
+        if let Some((name, reminder)) = earliest.filter(|(_, reminder)| is_due(reminder.due)) {
             let event = ConversationEvent::Message {
                 text: reminder.text.clone(),
                 id: None,
@@ -184,6 +199,14 @@ impl Conversation {
             ));
         }
         let event = match self.mailbox.front() {
+            Some(Queued {
+                seq,
+                stop: Some(detail),
+                ..
+            }) => ConversationEvent::Reply {
+                to: *seq,
+                end: unstarted(JobStatus::Cancelled, detail.clone()),
+            },
             Some(first) => {
                 let has_model = *settings.job.usual_model(None) != ModelName::default();
                 let needs_summary =
@@ -229,11 +252,11 @@ impl Conversation {
                 Attachment::Sender(sender, settings),
                 turn,
             ) => {
-                if let Some(turn) = turn
-                    .as_mut()
-                    .filter(|turn| turn.to.is_some() && if_busy == IfBusy::Interrupt)
-                {
-                    turn.stop = Some("interrupted by a later message".to_owned());
+                if let Some(first) = self.mailbox.front_mut().filter(|_| if_busy == IfBusy::Interrupt) {
+                    first.stop = Some("interrupted by a later message".to_owned());
+                    if let Some(turn) = turn.as_mut().filter(|turn| turn.to.is_some()) {
+                        turn.stop.clone_from(&first.stop);
+                    }
                 }
                 let text = match from {
                     MessageSource::User => text,
@@ -248,6 +271,8 @@ impl Conversation {
                 self.settings = settings.or(self.settings.take());
                 self.mailbox.push_back(Queued {
                     seq: self.seq,
+                    at,
+                    stop: None,
                     text,
                     sender,
                 });
@@ -259,7 +284,14 @@ impl Conversation {
             (ConversationEvent::Waiting { .. }, Attachment::Pause(frame), Some(turn)) => {
                 turn.pause = Some(frame);
             }
-            (ConversationEvent::Stopped { detail }, _, Some(turn)) => turn.stop = Some(detail),
+            (ConversationEvent::Stopped { to, detail }, _, turn) => {
+                if let Some(turn) = turn {
+                    turn.stop = Some(detail.clone());
+                }
+                if let Some(first) = self.mailbox.front_mut().filter(|_| to.is_some()) {
+                    first.stop = Some(detail);
+                }
+            }
             (ConversationEvent::Reply { end, .. } | ConversationEvent::Summary(end), attachment, _) => {
                 self.end(end, attachment);
             }
@@ -320,7 +352,14 @@ impl Conversation {
     }
 
     fn end(&mut self, end: TurnEnd, attachment: Attachment) {
-        let Some(turn) = self.turn.take() else { return };
+        // A message that was stopped in the mailbox has had no start.
+        let Some(turn) = self
+            .turn
+            .take()
+            .or_else(|| self.start(Some(self.mailbox.front()?.seq), BTreeMap::new()))
+        else {
+            return;
+        };
         let context = &mut self.context;
         self.spent = self.spent.plus(end.spent);
         self.has_tried_summary = turn.to.is_none();
@@ -382,6 +421,18 @@ fn exceeds(turns: &[PastTurn], job: &JobSpec, sixteenths: usize) -> bool {
         .sum();
     4 * (of_calls + of_texts) > sixteenths * job.work.context_tokens_max as usize
         || 4 * turns.len() > sixteenths * TURNS_MAX
+}
+
+/// Returns the end of a turn that has no job.
+pub const fn unstarted(status: JobStatus, detail: String) -> TurnEnd {
+    TurnEnd {
+        job_id: None,
+        status,
+        text: String::new(),
+        detail,
+        calls: Vec::new(),
+        spent: Amount::ZERO,
+    }
 }
 
 /// Returns why no turn can run with what is left of a budget.

@@ -27,9 +27,11 @@ fn play(call: &Call) -> Response {
         .or(bounce);
     match asked.filter(|_| call.tool_outcomes().is_empty()) {
         Some((name, args)) => call.asks(&[ToolAsk { id: "c", name, args }]),
-        None if text.starts_with("hang") => Response::stream("")
-            .then_pause(Duration::from_mins(10))
-            .then("\n"),
+        None if text.starts_with("hang") || text.starts_with("Summarize") && user.contains("slow") => {
+            Response::stream("")
+                .then_pause(Duration::from_mins(10))
+                .then("\n")
+        }
         None => call.says(format!("re: {text}")),
     }
 }
@@ -267,4 +269,59 @@ fn the_guide_chats_without_a_daemon_and_continues_later() {
         assert!(manual::follow(&place, &script).contains("re: I live in Delft."));
     }
     assert_eq!(model.calls()[1].user().matches("Delft").count(), 2);
+}
+
+#[test]
+fn a_stop_during_a_summary_stops_the_message_too() {
+    let rig = Rig::start();
+    rig.open("a", &"slow ".repeat(8000), json!({}));
+    rig.send("a", &json!({ "text": "hi" }));
+    rig.entries("a", "submitted", 2);
+    rig.ask("POST", "/a/stop", None);
+    assert_eq!(rig.reply("a", 2)["status"], "cancelled");
+}
+
+#[test]
+fn neither_a_draft_nor_a_turn_from_before_their_deletion_leaves_notes() {
+    let rig = Rig::start();
+    let text = r#"call remember {"name":"town","text":"Delft"}"#;
+    rig.open("a", &format!("hang after {text}"), json!({ "user": "ada" }));
+    wait_for("the call", || rig.model.calls().get(1).map(drop));
+    rig.daemon.admin(("DELETE", "/v1/users/ada/notes"), None);
+    rig.daemon.place.run(["pause", "draft"]).ok();
+    rig.send("a", &json!({ "text": text, "if_busy": "interrupt" }));
+    assert_eq!(rig.reply("a", 1)["calls"][0]["state"], "failed");
+    assert_eq!(rig.reply("a", 2)["calls"][0]["state"], "drafted");
+    assert_eq!(
+        rig.daemon.admin(("GET", "/v1/users/ada/notes"), None).json(),
+        json!({})
+    );
+}
+
+#[test]
+fn a_revoked_key_starts_no_further_turn() {
+    let mut rig = Rig::start();
+    rig.open(
+        "a",
+        r#"hang after call remind {"name":"r","text":"again","seconds":1}"#,
+        json!({}),
+    );
+    wait_for("the call", || rig.model.calls().get(1).map(drop));
+    let keys = rig.daemon.admin(("GET", "/v1/keys"), None).json();
+    let own = keys["rows"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .find(|key| key["name"] == "app");
+    rig.daemon
+        .place
+        .run([
+            "key",
+            "revoke",
+            own.and_then(|key| key["id"].as_str()).expect("an ID"),
+        ])
+        .ok();
+    rig.key.clone_from(&rig.daemon.admin_key);
+    rig.ask("POST", "/a/stop", None);
+    assert_eq!(rig.reply("a", 2)["detail"], "the sender's API key was revoked");
 }

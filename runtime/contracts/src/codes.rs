@@ -178,6 +178,8 @@ codes! {
     CONVERSATION_NOT_FOUND = "AH0409", 6, "no such conversation", "check the key and the tenant, or start it with a message that has `settings`";
     /// A conversation has rejected a message.
     CONVERSATION_CLOSED = "AH0410", 1, "the conversation does not accept the message", "send it again when the cause has passed";
+    /// A chat without a terminal has met a paused turn.
+    TURN_PAUSED = "AH0411", 3, "the conversation's turn is paused", "continue the chat in a terminal with its `--key`, to approve or stop the turn and read its reply";
     /// The job failed.
     JOB_FAILED = "AH0501", 1, "the job failed", "see why with `anthill job show JOB`";
     /// The budget is used up; the result is partial.

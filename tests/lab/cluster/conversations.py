@@ -74,9 +74,9 @@ class ConversationLab(Lab):
                     sent[key] += texts
             for key, texts in sent.items():
                 self.check_log(key, texts)
-            jobs = int(
-                self.postgres.sql(self.url, "SELECT count(*) FROM anthill.journals")
-            )
+            query = "SELECT count(*) FROM anthill.journals WHERE seq > 0"
+            # Each node has run one job to warm up.
+            jobs = int(self.postgres.sql(self.url, query)) - len(self.nodes)
             assert jobs == 2 * sum(map(len, sent.values())), jobs
         print(f"{len(sent)} conversations, {jobs} turns: all checks hold")
         print(f"{self.set_aside} had been set aside, and were resumed")

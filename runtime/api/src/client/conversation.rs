@@ -2,7 +2,9 @@
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
-use anthill_contracts::ports::conversations::{ConversationEntry, EntryQuery, NewMessage, check_label};
+use anthill_contracts::ports::conversations::{
+    ConversationEntry, ConversationRow, EntryQuery, NewMessage, check_label,
+};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::Method;
 
@@ -32,6 +34,13 @@ impl ConversationClient {
     pub async fn send(&self, message: &NewMessage) -> Result<ConversationEntry, UserError> {
         self.exchange
             .answer(self.exchange.post(&format!("{}/messages", self.path), message)?)
+            .await
+    }
+
+    /// Returns its state.
+    pub async fn show(&self) -> Result<ConversationRow, UserError> {
+        self.exchange
+            .answer(self.exchange.request(Method::GET, &self.path))
             .await
     }
 

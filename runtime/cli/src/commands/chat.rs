@@ -2,14 +2,15 @@
 
 use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anthill_api::ConversationClient;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ApprovalId, JobId, ModelName, TenantId};
-use anthill_contracts::job::budget::Limits;
 use anthill_contracts::job::call::{CallState, Verdict};
+use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::status::JobStatus;
 use anthill_contracts::ports::calls::CallFilter;
 use anthill_contracts::ports::conversations::{
@@ -18,12 +19,16 @@ use anthill_contracts::ports::conversations::{
 use anthill_daemon::signals::Signals;
 use clap::Args;
 use serde_json::json;
+use tokio::sync::mpsc::Receiver;
 
 use crate::commands::Common;
 use crate::connect::Workplace;
 use crate::console::{Console, Failure};
-use crate::job_file::{self, JobFlags};
+use crate::job_file::{self, BudgetFlag, JobFlags};
 use crate::{blocking, boot, bundles, connect, notices, words};
+
+/// The length from which a terminal may have cut a line.
+const LINE_BYTES_MAX: usize = if cfg!(target_os = "linux") { 4000 } else { 1000 };
 
 /// Arguments of `anthill chat`.
 #[derive(Debug, Args)]
@@ -43,6 +48,9 @@ pub struct ChatArguments {
     /// End user, whose notes carry over between conversations
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
+    /// Limit for all turns together, such as `usd=0.50`; can be repeated
+    #[arg(long, value_name = "DIMENSION=LIMIT")]
+    budget: Vec<BudgetFlag>,
 }
 
 struct Chat<'a> {
@@ -55,25 +63,17 @@ struct Chat<'a> {
     pending: BTreeSet<u64>,
     /// The paused job that the person has not been told about, and why it waits.
     paused: Option<(JobId, String)>,
-    /// The approval that the next line answers.
+    /// The approval that was shown last.
     asked: Option<(JobId, ApprovalId)>,
     has_failed: bool,
+    /// The last message that this command has sent.
+    sent: Option<u64>,
 }
 
-pub(super) fn chat(common: &Common, arguments: ChatArguments, console: &mut Console) -> Result<u8, Failure> {
-    let ChatArguments {
-        agent,
-        model,
-        inputs,
-        key,
-        user,
-    } = arguments;
-    let mut setting = common.begin(None)?;
-    // As with `anthill run`, nobody but the owner can reach a daemon in this process.
-    setting.config.policy.self_approval = true;
-    connect::borrow_bundle(&setting, Some(&agent))?;
+/// Returns the job of each turn.
+fn job_of(agent: &Path, inputs: Vec<PathBuf>, model: Option<ModelName>) -> Result<JobSpec, UserError> {
     let mut spec = job_file::load_or_make(
-        Some(&agent),
+        Some(agent),
         JobFlags {
             inputs,
             model,
@@ -82,10 +82,23 @@ pub(super) fn chat(common: &Common, arguments: ChatArguments, console: &mut Cons
         },
     )?;
     super::run::warn_about_agents(&spec);
+    if agent.is_file() && agent.extension().is_none_or(|ending| ending != "md") {
+        notices::notice("each message runs the whole job, and replaces its `goal`");
+    }
     spec.goal.clear();
+    Ok(spec)
+}
+
+pub(super) fn chat(common: &Common, arguments: ChatArguments, console: &mut Console) -> Result<u8, Failure> {
+    let mut setting = common.begin(None)?;
+    // As with `anthill run`, nobody but the owner can reach a daemon in this process.
+    setting.config.policy.self_approval = true;
+    connect::borrow_bundle(&setting, Some(&arguments.agent))?;
+    let spec = job_of(&arguments.agent, arguments.inputs, arguments.model)?;
+    let budget = job_file::raised_limits(&arguments.budget)?.unwrap_or_default();
     let roles = bundles::of_job(&spec)?;
     let tenant = Some(spec.tenant.clone()).filter(|tenant| *tenant != TenantId::default());
-    let key = key.unwrap_or_else(|| {
+    let key = arguments.key.unwrap_or_else(|| {
         let key = format!(
             "{}-{:x}-{}",
             spec.name,
@@ -114,8 +127,8 @@ pub(super) fn chat(common: &Common, arguments: ChatArguments, console: &mut Cons
             );
             let settings = ConversationSettings {
                 job,
-                user,
-                budget: Limits::default(),
+                user: arguments.user,
+                budget,
                 keep: None,
                 peers: Vec::new(),
                 learns: false,
@@ -130,9 +143,16 @@ pub(super) fn chat(common: &Common, arguments: ChatArguments, console: &mut Cons
                 paused: None,
                 asked: None,
                 has_failed: false,
+                sent: None,
             };
             chat.catch_up().await?;
-            chat.talk(settings).await
+            let exit = chat.talk(settings).await;
+            if hosted.is_some() && !chat.pending.is_empty() {
+                notices::notice(
+                    "leaving once the calls in flight have ended; the turn continues with the next chat",
+                );
+            }
+            exit
         })
         .await;
         if let Some(daemon) = hosted {
@@ -144,6 +164,22 @@ pub(super) fn chat(common: &Common, arguments: ChatArguments, console: &mut Cons
 
 fn is_interactive() -> bool {
     std::io::stdin().is_terminal()
+}
+
+/// Returns the code by which an answer names its approval, so that no line that was typed ahead answers it.
+fn mark(approval: ApprovalId) -> String {
+    let id = approval.to_string().to_lowercase();
+    id[id.len() - 4..].to_owned()
+}
+
+/// Adds the lines that have arrived in a terminal together with this one.
+async fn with_pasted(mut text: String, lines: &mut Receiver<String>) -> String {
+    while is_interactive()
+        && let Ok(Some(line)) = tokio::time::timeout(Duration::from_millis(50), lines.recv()).await
+    {
+        text.extend(["\n", &line]);
+    }
+    text
 }
 
 impl Chat<'_> {
@@ -173,6 +209,18 @@ impl Chat<'_> {
 
     async fn talk(&mut self, settings: ConversationSettings) -> Result<u8, Failure> {
         let mut settings = Some(settings);
+        if let Some(unused) = settings.take_if(|_| self.seq > 0) {
+            if unused.user.is_some() && unused.user != self.client.show().await?.user {
+                return Err(UserError::new(
+                    &codes::USAGE,
+                    "this conversation was not started for that `--user`: choose another `--key`",
+                )
+                .into());
+            }
+            notices::notice(
+                "this conversation keeps its stored agent, model, inputs and budget; to change them, choose another `--key`",
+            );
+        }
         let mut signals = Signals::listen()?;
         let mut lines = blocking::input_lines();
         let mut stopped = None;
@@ -185,11 +233,7 @@ impl Chat<'_> {
                 && !self.console.is_json()
                 && prompted.replace(self.seq) != Some(self.seq)
             {
-                crate::console::raw(if self.asked.is_some() {
-                    b"Approve? [y/N] "
-                } else {
-                    b"> "
-                })?;
+                crate::console::raw(b"> ")?;
             }
             let query = EntryQuery {
                 after: self.seq,
@@ -202,7 +246,7 @@ impl Chat<'_> {
                 line = lines.recv(), if is_ready => {
                     let Some(line) = line else { break };
                     prompted = None;
-                    self.answer(line, &mut settings).await?;
+                    self.answer(with_pasted(line, &mut lines).await, &mut settings).await?;
                 }
                 () = signals.next_stop() => {
                     let current = self.pending.first().copied();
@@ -210,6 +254,7 @@ impl Chat<'_> {
                         return Ok(130);
                     }
                     stopped = current;
+                    self.asked = None;
                     self.client.stop().await?;
                 }
             }
@@ -222,12 +267,28 @@ impl Chat<'_> {
         text: String,
         settings: &mut Option<ConversationSettings>,
     ) -> Result<(), Failure> {
-        if let Some((job_id, approval)) = self.asked.take() {
-            let is_yes = matches!(&*text.trim().to_lowercase(), "y" | "yes");
-            let verdict = if is_yes {
+        let mut words = text.splitn(3, ' ');
+        let verb = words
+            .next()
+            .filter(|word| is_interactive() && ["/approve", "/deny"].contains(word));
+        if is_interactive()
+            && (text.contains('\u{1b}') || text.lines().any(|line| line.len() >= LINE_BYTES_MAX))
+        {
+            notices::warning(
+                "not sent: the terminal cuts long lines, and arrow keys do not edit here; type it again, or use a pipe",
+            );
+        } else if let Some(verb) = verb {
+            let Some((job_id, approval)) = self
+                .asked
+                .take_if(|(_, approval)| words.next() == Some(&mark(*approval)))
+            else {
+                notices::warning("no such approval is shown: type the command with its code");
+                return Ok(());
+            };
+            let verdict = if verb == "/approve" {
                 Verdict::Approve
             } else {
-                Verdict::Deny(format!("the user answered: {text}"))
+                Verdict::Deny(words.next().unwrap_or("denied in the chat").to_owned())
             };
             if let Err(problem) = self.place.control.approve(approval, verdict).await {
                 notices::warning(&problem.message);
@@ -239,7 +300,11 @@ impl Chat<'_> {
                 settings: settings.take(),
                 ..NewMessage::default()
             };
-            self.pending.insert(self.client.send(&message).await?.seq);
+            self.sent = Some(self.client.send(&message).await?.seq);
+            self.pending.extend(self.sent);
+            if self.asked.is_some() {
+                notices::notice("queued: the call above still waits for `/approve` or `/deny`");
+            }
         }
         Ok(())
     }
@@ -255,7 +320,12 @@ impl Chat<'_> {
         }
         let advice = format!("{}; see `anthill job why {job_id}`", words::harmless(&detail));
         if !is_interactive() {
-            return Err(UserError::new(&codes::CONVERSATION_CLOSED, advice).into());
+            let fate = if self.sent.is_some() {
+                "the last message was accepted, so do not send it again; later lines were not sent"
+            } else {
+                "nothing was sent"
+            };
+            return Err(UserError::new(&codes::TURN_PAUSED, format!("{fate}: {advice}")).into());
         }
         let filter = CallFilter {
             job_id: Some(job_id),
@@ -267,6 +337,11 @@ impl Chat<'_> {
             Some(call) => {
                 notices::notice(&words::harmless(&format!("{} {}", call.row.tool, call.arguments)));
                 self.asked = call.row.approval.map(|approval| (job_id, approval.approval_id));
+                if let Some(code) = self.asked.map(|(_, approval)| mark(approval)) {
+                    notices::notice(&format!(
+                        "this call needs approval: type `/approve {code}`, or `/deny {code} REASON`"
+                    ));
+                }
             }
             None => notices::notice(&format!("{advice}, or stop the turn with Ctrl-C")),
         }
@@ -295,12 +370,18 @@ impl Chat<'_> {
                 self.paused = None;
                 self.asked = None;
                 remarks.extend(end.calls.iter().map(|call| match call.state {
-                    CallState::Done => format!("[{}]", call.tool),
+                    CallState::Done => format!("[{}: done]", call.tool),
                     state => format!("[{} is {}: {}]", call.tool, json!(state), call.result),
                 }));
                 reply = (end.status == JobStatus::Succeeded).then_some(&end.text);
                 remarks.extend(reply.is_none().then(|| format!("[no reply: {}]", end.detail)));
                 self.has_failed |= reply.is_none();
+                // A script reads only the replies to its own lines.
+                remarks.extend(
+                    reply
+                        .take_if(|_| !is_interactive() && self.sent != Some(*to))
+                        .map(|text| format!("[reply to another message] {text}")),
+                );
             }
             _ => {}
         }

@@ -164,6 +164,8 @@ pub enum ConversationEvent {
     },
     /// It is being cancelled.
     Stopped {
+        /// The `seq` of the message, unless only a summary is cancelled.
+        to: Option<u64>,
         /// The cause.
         detail: String,
     },

@@ -147,6 +147,12 @@ impl ConversationService {
         Ok(name)
     }
 
+    /// Has a conversation looked at within a minute, in case this node fails between an entry and its wake.
+    async fn revisit(&self, address: &Address) -> Result<(), StoreError> {
+        let due = (self.logs.clock.now().0 + 30_000).next_multiple_of(30_000);
+        self.schedule(address, Timestamp(due), 0).await.map(drop)
+    }
+
     /// Makes sure that the entries up to `seq` are acted on.
     async fn wake(&self, address: &Address, seq: u64) -> Result<(), StoreError> {
         let grace = if self.cluster.is_shared() { GRACE_MS } else { 0 };

@@ -254,6 +254,14 @@ impl Keys {
     }
 }
 
+/// Whether an earlier caller used an API key that no longer exists.
+pub(super) async fn is_revoked(store: &dyn ControlStore, caller: &Caller) -> Result<bool, UserError> {
+    let Some(id) = caller.name.strip_prefix(&holder_of("")) else {
+        return Ok(false);
+    };
+    Ok(store.get(ControlSpace::Keys, id.to_owned()).await?.is_none())
+}
+
 impl Identities for Keys {
     fn identify(&self, credential: Credential) -> BoxFuture<'_, Result<Caller, UserError>> {
         Box::pin(async move {

@@ -8,7 +8,6 @@ use std::time::Duration;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::colony::Answer;
-use anthill_contracts::ports::control::ControlSpace;
 use anthill_contracts::ports::conversations::{
     ConversationEntry, ConversationEvent, ConversationRow, Conversations, EntryQuery, MessageSource,
     NewMessage, check_label,
@@ -139,15 +138,11 @@ impl Conversations for Access {
     fn stop(&self, key: String) -> Answer<'_, ()> {
         Box::pin(async move {
             let mut log = self.service.logs.open(self.address(&key).await?).await?;
-            let meant = log.state.turn.as_ref().map(|turn| turn.seq);
-            while log
-                .state
-                .turn
-                .as_ref()
-                .is_some_and(|turn| Some(turn.seq) == meant && turn.stop.is_none())
-            {
+            let to = log.state.current().map(|(seq, _)| seq);
+            while log.state.current().is_some_and(|(seq, _)| Some(seq) == to) {
                 log.append(
                     ConversationEvent::Stopped {
+                        to,
                         detail: "stopped on request".to_owned(),
                     },
                     Attachment::None,
@@ -163,6 +158,7 @@ impl Conversations for Access {
             let logs = &self.service.logs;
             let mut log = logs.open(self.address(&key).await?).await?;
             self.audit("conversation delete", &key).await?;
+            self.service.revisit(&log.address).await?;
             while !log.state.is_deleted {
                 log.append(ConversationEvent::Deleted, Attachment::None).await?;
             }
@@ -194,13 +190,8 @@ impl Conversations for Access {
         Box::pin(async move {
             check_label("user", &user)?;
             self.audit("notes delete", &user).await?;
-            Ok(self
-                .service
-                .logs
-                .remove_all(
-                    ControlSpace::UserNotes,
-                    &Notes::of_user(&self.caller.acting_tenant(), &user).0,
-                )
+            Ok(Notes::of_user(&self.caller.acting_tenant(), &user)
+                .delete(&self.service.logs)
                 .await?)
         })
     }

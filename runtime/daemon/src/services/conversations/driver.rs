@@ -21,6 +21,15 @@ use super::notes::Notes;
 use super::outcome::{failure, is_passing};
 use super::{ConversationService, TICK, WAKES};
 use crate::bundles::SUMMARY;
+use crate::services::keys;
+
+/// These rejections follow the search for the idempotency key, so the turn has no job.
+static NO_ROOM: [&codes::Code; 4] = [
+    &codes::NO_NODE,
+    &codes::SERVER_BUSY,
+    &codes::TENANT_FULL,
+    &codes::TENANT_LIMIT,
+];
 
 /// What a turn needs next.
 #[expect(clippy::large_enum_variant, reason = "it is matched at once and never stored")]
@@ -62,10 +71,17 @@ impl ConversationService {
             }
             let Some(turn) = log.state.turn.clone() else {
                 log.checkpoint().await?;
-                let Some((event, mut attachment)) = log.state.next(self.logs.clock.now()) else {
+                let Some((mut event, mut attachment)) = log.state.next(self.logs.clock.now()) else {
                     return Ok(Some(log));
                 };
-                if matches!(event, ConversationEvent::Started { .. }) {
+                if let Some((seq, sender)) = log.state.current()
+                    && keys::is_revoked(&*self.logs.control, &sender.caller).await?
+                {
+                    event = ConversationEvent::Stopped {
+                        to: Some(seq),
+                        detail: "the sender's API key was revoked".to_owned(),
+                    };
+                } else if matches!(event, ConversationEvent::Started { .. }) {
                     let user = log
                         .state
                         .settings
@@ -154,7 +170,9 @@ impl ConversationService {
                 .await
             {
                 Ok(job_id) => Step::Append(ConversationEvent::Submitted { job_id }, Attachment::None),
-                Err(problem) if !is_passing(&problem) => {
+                Err(problem)
+                    if !is_passing(&problem) || turn.stop.is_some() && NO_ROOM.contains(&problem.code) =>
+                {
                     Step::Append(failure(turn, problem.message), Attachment::None)
                 }
                 Err(_) if turn.pause.is_some() => Step::Sleep(TICK),
@@ -199,7 +217,10 @@ impl ConversationService {
                 None | Some(ReasonCode::Interrupted) => Step::Follow(job_id, row.seq),
                 // Nobody is expected to resume these, and they would block the mailbox.
                 Some(reason) if reason.ends_partial() || matches!(reason, ReasonCode::BudgetExhausted(_)) => {
-                    Step::Append(ConversationEvent::Stopped { detail }, Attachment::None)
+                    Step::Append(
+                        ConversationEvent::Stopped { to: turn.to, detail },
+                        Attachment::None,
+                    )
                 }
                 Some(_) if turn.pause < Some(row.seq) => Step::Append(
                     ConversationEvent::Waiting {

@@ -13,7 +13,7 @@ use anthill_contracts::ports::store::StoreError;
 use anthill_contracts::stored;
 use serde::{Deserialize, Serialize};
 
-use super::log::Address;
+use super::log::{Address, Logs};
 use crate::services::rows;
 
 const SPACE: ControlSpace = ControlSpace::UserNotes;
@@ -54,6 +54,13 @@ impl Notes {
         Ok(notes)
     }
 
+    /// Deletes all notes. The row of the bare prefix keeps the time, so that a turn in progress restores none.
+    pub(super) async fn delete(&self, logs: &Logs) -> Result<(), StoreError> {
+        let (version, _) = rows::load::<Timestamp>(&*logs.control, SPACE, &self.0).await?;
+        rows::save(&*logs.control, SPACE, (&self.0, version), &logs.clock.now()).await?;
+        logs.remove_all(SPACE, &self.0).await
+    }
+
     /// `edit` is the time of the call and its position in its turn.
     pub(super) async fn write(
         &self,
@@ -61,6 +68,12 @@ impl Notes {
         Remember { name, text }: Remember,
         edit: (Timestamp, usize),
     ) -> Result<(), UserError> {
+        if rows::load::<Timestamp>(control, SPACE, &self.0).await?.1 >= Some(edit.0) {
+            return Err(UserError::new(
+                &codes::REQUEST_INVALID,
+                "the user's notes were deleted after this call",
+            ));
+        }
         let row = format!("{}{name}", self.0);
         let note = Note { text, edit };
         loop {

@@ -2,20 +2,19 @@
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::conversation::{
     CONVERSATION_TOOLS, DEFERRED, REMEMBER, REMIND, Remind, Reminder, SendMessage, TurnCall, TurnContext,
 };
 use anthill_contracts::job::step::StepKind;
-use anthill_contracts::ports::calls::CallFilter;
+use anthill_contracts::ports::calls::{CallCursor, CallFilter, CallView};
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::colony::JobReads;
+use anthill_contracts::ports::colony::{JobReads, PAGE_ROWS_MAX};
 use anthill_contracts::ports::conversations::{ConversationEvent, MessageSource, NewMessage, TurnEnd};
 use anthill_contracts::ports::store::{JobRow, JobStatus};
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
 use anthill_contracts::{codes, stored};
-use anthill_supervisors::conversation::{Attachment, Sender, Turn};
+use anthill_supervisors::conversation::{Attachment, Sender, Turn, unstarted};
 use anthill_text::line::shortened;
 
 use super::ConversationService;
@@ -34,15 +33,16 @@ pub(super) fn is_passing(problem: &UserError) -> bool {
 
 /// Returns the end of a turn that has no job to read.
 pub(super) fn failure(turn: &Turn, detail: String) -> ConversationEvent {
+    let status = if turn.stop.is_some() {
+        JobStatus::Cancelled
+    } else {
+        JobStatus::Failed
+    };
     ended(
         turn,
         TurnEnd {
             job_id: turn.job_id,
-            status: JobStatus::Failed,
-            text: String::new(),
-            detail,
-            calls: Vec::new(),
-            spent: Amount::ZERO,
+            ..unstarted(status, turn.stop.clone().unwrap_or(detail))
         },
     )
 }
@@ -73,7 +73,11 @@ impl ConversationService {
             spent: job.spent,
         };
         for (position, (at, mut call)) in calls_of(&*jobs, &job).await?.into_iter().enumerate() {
-            if CONVERSATION_TOOLS.contains(&&*call.tool) && call.result == DEFERRED {
+            let is_deferred = CONVERSATION_TOOLS.contains(&&*call.tool) && call.result == DEFERRED;
+            if is_deferred && job.draft {
+                call.state = CallState::Drafted;
+                call.result.clear();
+            } else if is_deferred {
                 match self
                     .apply(address, turn, &mut context, &call, (at, position))
                     .await
@@ -174,13 +178,25 @@ impl ConversationService {
 
 /// Returns a job's ledger, its calls of the conversation's tools and its latest reads, by time.
 async fn calls_of(jobs: &dyn JobReads, job: &JobRow) -> Result<Vec<(Timestamp, TurnCall)>, UserError> {
-    let mut ledger = jobs
-        .calls(CallFilter {
-            job_id: Some(job.job_id),
-            rows_max: i32::MAX as usize,
-            ..CallFilter::default()
-        })
-        .await?;
+    let mut ledger: Vec<CallView> = Vec::new();
+    loop {
+        let after = ledger.last().map(|last| CallCursor {
+            job_id: job.job_id,
+            position: last.row.position,
+        });
+        let page = jobs
+            .calls(CallFilter {
+                job_id: Some(job.job_id),
+                after,
+                rows_max: PAGE_ROWS_MAX,
+                ..CallFilter::default()
+            })
+            .await?;
+        if page.is_empty() {
+            break;
+        }
+        ledger.extend(page);
+    }
     let mut calls = Vec::new();
     for step in jobs.steps(job.job_id).await?.into_iter().rev() {
         let StepKind::Tool { call_id, tool, ok } = step.kind else {

@@ -37,6 +37,7 @@ impl ConversationService {
         let mut log = self
             .open_for(key, message.settings.as_mut(), &sender.caller)
             .await?;
+        self.revisit(&log.address).await?;
         let entry = loop {
             if let Some(entry) = self.earlier(&log, &message).await? {
                 break entry;
@@ -113,20 +114,24 @@ impl ConversationService {
                 "the job of a conversation cannot have `goal`, `draft`, `rows` or `workspace`",
             ));
         }
+        if job.routing.is_on() && !settings.learns {
+            return Err(UserError::new(
+                &codes::REQUEST_INVALID,
+                "`routing.models` needs the setting `learns`: set it, or name one model",
+            ));
+        }
         if settings.learns && caller.role < Role::Operator {
             return Err(UserError::new(
                 &codes::CALLER_REFUSED,
                 "`learns` requires the role operator",
             ));
         }
-        self.jobs
-            .control(caller)
-            .forecast(JobSpec {
-                goal: "Hello".to_owned(),
-                ..job.clone()
-            })
-            .await
-            .map(drop)
+        let mut turn = JobSpec {
+            goal: "Hello".to_owned(),
+            ..job.clone()
+        };
+        turn.knowledge.used &= settings.learns;
+        self.jobs.control(caller).forecast(turn).await.map(drop)
     }
 
     /// Returns the entry of a message with the same ID. Before the first try to append one, a row notes where to start searching.

@@ -188,12 +188,14 @@ class Client:
     def reply(self, key: str, message: int, *, timeout: float | None = None) -> str:
         """Waits for the reply to a message, also through approvals. Raises JobError unless its turn succeeds."""
         deadline = deadline_after(timeout)
-        after = message
+        after = max(message - 1, 0)
         while True:
             seconds = max(min(deadline - time.monotonic(), _LONG_POLL_SECONDS_MAX), 0)
             rows = self._get(f"/conversations/{_part(key)}/entries?after={after}&wait_ms={int(seconds * 1000)}")["rows"]
             for entry in rows:
                 after = entry["seq"]
+                if after == message and entry["kind"] != "message":
+                    raise ValueError(f"entry {message} is not a message: pass the number that `send` returned")
                 if entry["kind"] == "reply" and entry["to"] == message:
                     if entry["status"] != "succeeded":
                         raise JobError(entry)
