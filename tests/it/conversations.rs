@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore as _};
 use anthill_kit::cli::Workplace;
 use anthill_kit::http::Reply;
 use anthill_kit::model_server::{Call, ModelServer, Protocol, Response, ToolAsk};
 use anthill_kit::served::Served;
 use anthill_kit::wait::wait_for;
+use anthill_store::ControlDb;
 use serde_json::{Value, json};
 
 use crate::manual;
@@ -324,4 +326,31 @@ fn a_revoked_key_starts_no_further_turn() {
     rig.key.clone_from(&rig.daemon.admin_key);
     rig.ask("POST", "/a/stop", None);
     assert_eq!(rig.reply("a", 2)["detail"], "the sender's API key was revoked");
+}
+
+#[test]
+fn a_conversation_in_the_first_stored_format_continues() {
+    let mut rig = Rig::start();
+    rig.daemon = rig.daemon.again_after(|place| {
+        let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+        let control = ControlDb::open(&place.path(".anthill")).expect("it opens");
+        for line in include_str!("../compat/conversations-v1.jsonl").lines() {
+            let (space, name, value): (String, String, Value) = serde_json::from_str(line).expect("a row");
+            let space = ControlSpace::ALL
+                .into_iter()
+                .find(|known| known.as_str() == space)
+                .expect("a space");
+            let row = ControlRow {
+                name,
+                version: 0,
+                value: value.to_string().into(),
+            };
+            assert_eq!(runtime.block_on(control.swap(space, row)), Ok(true));
+        }
+    });
+    rig.send("a", &json!({ "text": "hi" }));
+    assert_eq!(rig.reply("a", 11)["text"], "re: hi");
+    for part in ["m6\nlast", r#"Note "town": "Delft""#, r#"Reminder "late""#] {
+        assert!(rig.prompt().contains(part), "{part}");
+    }
 }

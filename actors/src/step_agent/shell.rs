@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use anthill_contracts::id::StepId;
 use anthill_contracts::job::budget::{Amount, Dimension};
+use anthill_contracts::job::conversation::CONVERSATION_TOOLS;
 use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::job::step::{CallDetails, Phase, StepKind, StepRecord};
 use anthill_contracts::job::task::ReasonCode;
@@ -451,15 +452,11 @@ impl AgentState {
             Outcome::Replied(request, reply) => (details_of(request, reply), None),
             Outcome::Returned(call, _, output) => {
                 // A built-in tool fails in ordinary work, as when a test fails or a file does not exist.
+                let roles = &self.arguments.ports.roles;
                 let has_failed = !output.ok
-                    && self.arguments.ports.roles.tool(&call.tool).is_none_or(|_| {
-                        self.arguments
-                            .ports
-                            .roles
-                            .own_tools()
-                            .tools
-                            .contains_key(&call.tool)
-                    });
+                    && (roles.tool(&call.tool).is_none()
+                        || roles.own_tools().tools.contains_key(&call.tool)
+                        || CONVERSATION_TOOLS.contains(&&*call.tool));
                 let details = has_failed.then(|| CallDetails {
                     failure: Some(Trouble::message(&output.text)),
                     ..CallDetails::default()

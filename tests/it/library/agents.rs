@@ -59,11 +59,12 @@ async fn two_runtimes_in_one_process_have_their_own_agents() {
 #[tokio::test]
 async fn values_pass_unchanged_through_inputs_tools_steps_and_outputs() {
     let place = workplace();
-    let echo = Tool::read("echo", "Echoes.", |arguments: Value| async move {
+    // It replaces the tool that conversations have under this name.
+    let echo = Tool::read("remember", "Echoes.", |arguments: Value| async move {
         Ok(arguments["value"].clone())
     });
     let agent = |context: Context, value: Value| async move {
-        let value: Value = context.tool("echo", json!({ "value": value })).await?;
+        let value: Value = context.tool("remember", json!({ "value": value })).await?;
         let work = |arguments: Value| async move { Ok(arguments["value"].clone()) };
         context
             .step(StepEffect::Write, "copy", json!({ "value": value }), work)

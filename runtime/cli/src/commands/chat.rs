@@ -391,8 +391,8 @@ impl Chat<'_> {
         if self.console.is_json() {
             return self.console.object(entry);
         }
-        for remark in remarks {
-            notices::notice(&words::harmless(&remark));
+        for remark in remarks.iter().flat_map(|remark| remark.lines()) {
+            notices::notice(&words::harmless(remark));
         }
         reply
             .into_iter()

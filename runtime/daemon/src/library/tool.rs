@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anthill_contracts::id::ToolCallId;
 use anthill_contracts::job::budget::Millis;
+use anthill_contracts::job::conversation::CONVERSATION_TOOLS;
 use anthill_contracts::ports::tool::{
     EffectClass, OwnTool, ToolFunction, ToolFunctions, ToolKey, ToolRun, WriteOutcome, is_tool_name,
 };
@@ -143,7 +144,7 @@ impl Tool {
             .any(|tool| tool.name == self.name);
         let expected = if !is_tool_name(&self.name) || known.contains_key(&self.name) {
             "a unique name of 1 to 64 of A-Z, a-z, 0-9, - and _"
-        } else if is_built_in {
+        } else if is_built_in && !CONVERSATION_TOOLS.contains(&&*self.name) {
             "a name that no built-in tool has"
         } else if self.definition.arguments["type"] != "object" {
             "a struct or a map as its arguments"

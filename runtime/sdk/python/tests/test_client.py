@@ -165,6 +165,7 @@ def test_a_request_can_wait_for_the_end_of_a_job(client, run, world):
 
 def test_a_worker_is_the_agent_of_a_conversation(anthill_daemon, client, run):
     def recount(task, text):
+        task.step("send_message", lambda: "own", effect="read")
         if text == "hang":
             threading.Event().wait(120)
         return " ".join([*(turn["message"] for turn in (task.conversation or {}).get("history", [])), text])
@@ -174,6 +175,9 @@ def test_a_worker_is_the_agent_of_a_conversation(anthill_daemon, client, run):
     client.send(key, "one", settings={"job": {"name": "chat", "bundle": "role-0-x"}})
     waiting = AsyncClient(anthill_daemon.url, anthill_daemon.key).reply(key, client.send(key, "two"))
     assert asyncio.run(waiting) == "one two"
+    assert "own" in client.entries(key)[-1]["calls"][0]["result"]
+    with pytest.raises(ValueError, match="not a message"):
+        client.reply(key, 8)
     message = client.send(key, "hang")
     with pytest.raises(TimeoutError):
         client.reply(key, message, timeout=0.05)
