@@ -194,7 +194,7 @@ fn model(spec: &JobSpec, roles: &Roles) -> Result<(), UserError> {
     };
     match working.find(lacks_model) {
         Some(role) => Err(refused(format!(
-            "the role `{}` requires a language model: set `model`, for example to `anthropic/MODEL`",
+            "the role `{}` requires a language model: set `model` in the job file or pass `--model`, such as `anthropic/MODEL`",
             role.name
         ))),
         None => Ok(()),

@@ -4,6 +4,7 @@
 //! again after an unknown commit returns the first outcome.
 
 use std::hash::{BuildHasher as _, RandomState};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::clock::Timestamp;
@@ -37,11 +38,16 @@ const WRITE: &str = "
         INSERT INTO anthill.audit SELECT new.* FROM unnest($13, $14, $15, $16, $17, $18, $19, $20, $21) new, written)
     SELECT outcome FROM attempt";
 
+/// The number of ids of settled writes that are deleted together.
+const SETTLED_MAX: usize = 256;
+
 /// The control store of a cluster.
 pub struct PgControl {
     db: Database,
     /// Held by a write to the audit log, so that the writers of one node do not invalidate each other's reads.
     logging: Mutex<()>,
+    /// The ids of writes that were sent only once, so that no repeat can arrive. Other ids expire after a day.
+    settled: Mutex<Vec<i64>>,
 }
 
 /// The change of a row.
@@ -102,6 +108,7 @@ impl PgControl {
         Self {
             db,
             logging: Mutex::default(),
+            settled: Mutex::default(),
         }
     }
 
@@ -110,6 +117,20 @@ impl PgControl {
             (None, _) => Ok(false),
             (Some(row), Some(entry)) => self.append(&entry, Some(&row)).await,
             (Some(row), None) => Ok(self.write(Some(&row), &LogChange::default()).await? == Outcome::Written),
+        }
+    }
+
+    async fn settle(&self, id: i64) {
+        let mut settled = self.settled.lock().await;
+        settled.push(id);
+        if settled.len() >= SETTLED_MAX {
+            let ids = std::mem::take(&mut *settled);
+            let db = self.db.clone();
+            // The write must not wait for this. If it fails, the ids expire.
+            tokio::spawn(async move {
+                let sql = "DELETE FROM anthill.control_writes WHERE id = ANY ($1)";
+                db.connection().await?.execute(sql, &[&ids]).await
+            });
         }
     }
 
@@ -142,7 +163,15 @@ impl PgControl {
             &column(added, |entry| &entry.hash[..]),
             &column(added, |entry| &entry.link[..]),
         ];
-        let rows = self.db.query(WRITE, &parameters).await?;
+        let attempts = AtomicUsize::new(0);
+        let attempt = || async {
+            attempts.fetch_add(1, Ordering::Relaxed);
+            self.db.connection().await?.query(WRITE, &parameters).await
+        };
+        let rows = self.db.retry(attempt).await?;
+        if attempts.into_inner() == 1 {
+            self.settle(id).await;
+        }
         Ok(match rows.first().map(|row| row.get(0)) {
             Some("written" | "repeated") => Outcome::Written,
             Some("stale") => Outcome::Stale,

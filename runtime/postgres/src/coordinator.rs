@@ -188,6 +188,13 @@ impl Coordinator for PgCoordinator {
         })
     }
 
+    fn unclaimed_with(&self, needs: Resources, now: Timestamp) -> Stored<'_, Vec<Assignment>> {
+        Box::pin(async move {
+            let sql = "SELECT * FROM anthill.jobs WHERE wake_at <= $1 AND needs = $2";
+            self.jobs(sql, &[&bigint(now.0), &resources(&needs)]).await
+        })
+    }
+
     fn queue(&self, tenant: TenantId, now: Timestamp) -> Stored<'_, TenantQueue> {
         Box::pin(async move {
             let sql = "SELECT anthill.slots_taken($1),

@@ -17,7 +17,11 @@ const TRANSIENT: [&str; 7] = ["08", "25006", "25P03", "40", "53", "55P03", "57"]
 const LOGIN: [&str; 5] = ["0A", "22", "28", "3D", "42"];
 
 /// Phrases of a failed login, with their remedies.
-const LOGIN_REMEDIES: [(&str, &str); 3] = [
+const LOGIN_REMEDIES: [(&str, &str); 4] = [
+    (
+        "password authentication failed",
+        "check the user and the password that this node is given",
+    ),
     (
         "password missing",
         "put it in the URL, in PGPASSWORD, or in a matching line of the password file",

@@ -25,6 +25,8 @@ fn on_both_stores(model: &ModelServer, config: &str, test: impl Fn(&mut Served))
     let differences =
         format!("SELECT count(*) FROM (({totals} EXCEPT {sums}) UNION ({sums} EXCEPT {totals})) d");
     assert_eq!(database.psql(&database.url(), &differences).trim(), "0");
+    let of_removed_jobs = "SELECT count(*) FROM anthill.spending WHERE job_id <> '' AND job_id NOT IN (SELECT job_id FROM anthill.journals)";
+    assert_eq!(database.psql(&database.url(), of_removed_jobs).trim(), "0");
 }
 
 fn gc(served: &Served, more: &[&str]) -> Value {

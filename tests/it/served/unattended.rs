@@ -151,6 +151,13 @@ fn queued_jobs_survive_a_crash_and_start_in_order() {
     let list = served.place.run(["job", "list"]).ok();
     assert_eq!(list.matches("queued").count(), 4, "{list}");
     assert!(why(&served, &queued[2]).contains("queued for a job slot"));
+    assert!(
+        served
+            .place
+            .run(["tenant", "list"])
+            .ok()
+            .contains("1 (+4 queued)")
+    );
     wait_for("the age", || {
         served
             .metric("anthill_supervisors_queue_age_seconds")
@@ -248,9 +255,13 @@ fn a_job_runs_on_a_node_that_has_its_secret() {
         why(&cluster[0], &job_id).contains(missing).then_some(())
     });
     assert!(try_submit(&cluster[0], "three").text().contains(missing));
+    world.wait_for_message("all", "`two` of `web` is held until an operator acts");
+    assert!(why(&cluster[0], &job_id).contains(missing));
     world.open();
     cluster[1].restart();
     cluster[0].wait_until(&job_id, "succeeded");
+    world.wait_for_message("all", "`two` of `web` has ended");
+    assert_eq!(world.messages("all").len(), 3, "{:?}", world.messages("all"));
 }
 
 #[test]
@@ -309,4 +320,29 @@ fn the_idle_queries_of_webhooks_depend_on_neither_endpoints_nor_jobs() {
         node.metric("anthill_postgres_queries_total")
             .filter(|after| after - before < 15.0)
     });
+}
+
+#[test]
+fn a_sender_that_has_missed_a_part_of_the_scan_catches_up() {
+    let Some(postgres) = Postgres::start() else { return };
+    let world = World::start();
+    let mut cluster = Cluster::start(&postgres.url(), 0, "");
+    let node = &*cluster.add(place(), &world.config(&world.endpoint("late")));
+    submit(node, "first", "quick");
+    world.wait_for_message("late", "`first`");
+    // The sender stops at a cursor that it can neither write nor read.
+    let change_version = |change: &str| {
+        let sql = format!("UPDATE anthill.control SET version = version {change} WHERE name = 'late'");
+        postgres.psql(&postgres.url(), &sql);
+    };
+    change_version("+ 100");
+    for name in ["second", "third", "fourth"] {
+        submit(node, name, "quick");
+        world.wait_for_message("all", &format!("`{name}`"));
+    }
+    assert!(!world.messages("late").concat().contains("`fourth`"));
+    change_version("- 100");
+    for name in ["`second`", "`third`", "`fourth`"] {
+        world.wait_for_message("late", name);
+    }
 }

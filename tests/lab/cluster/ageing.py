@@ -11,6 +11,7 @@ import sys
 import tempfile
 import threading
 import time
+from collections import Counter
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -106,6 +107,11 @@ class AgeingCluster:
     def sql(self, statement: str) -> str:
         return self.postgres.sql(self.url, statement)
 
+    def by_name(self, query: str) -> Counter[str]:
+        """Runs a query for names and numbers."""
+        rows = (line.split("|") for line in self.sql(query).splitlines())
+        return Counter({name: int(number) for name, number in rows})
+
     def job(self, number: int) -> None:
         node = self.nodes[number % len(self.nodes)]
         spec = {
@@ -166,12 +172,13 @@ class AgeingCluster:
     def idle(self) -> dict[str, float]:
         """Counts only the pages of anthill's tables and indexes, and not those of catalogs."""
 
-        def totals() -> list[float]:
-            pages = self.sql(
-                "SELECT sum(heap_blks_hit + heap_blks_read + coalesce(idx_blks_hit + idx_blks_read, 0))"
-                " FROM pg_statio_user_tables"
+        def totals() -> Counter[str]:
+            pages = self.by_name(
+                "SELECT relname, heap_blks_hit + heap_blks_read FROM pg_statio_user_tables UNION ALL"
+                " SELECT indexrelname, idx_blks_hit + idx_blks_read FROM pg_statio_user_indexes"
             )
-            return [sum(node.queries() for node in self.nodes), float(pages)]
+            pages["statements"] = int(sum(node.queries() for node in self.nodes))
+            return pages
 
         time.sleep(self.options.settle)
         # Autovacuum would do this at some time, and is no work of an idle node.
@@ -180,10 +187,12 @@ class AgeingCluster:
         time.sleep(11)
         before = totals()
         time.sleep(self.options.idle)
-        names = ["idle: statements per second", "idle: buffer pages per second"]
+        counts = totals() - before
+        statements = counts.pop("statements")
+        print("idle pages:", counts.most_common(12), file=sys.stderr)
         return {
-            name: (last - first) / self.options.idle
-            for name, first, last in zip(names, before, totals())
+            "idle: statements per second": statements / self.options.idle,
+            "idle: buffer pages per second": counts.total() / self.options.idle,
         }
 
     def memory_mib(self) -> float:
@@ -255,6 +264,8 @@ def retention(options: argparse.Namespace) -> None:
             cluster.sql("VACUUM")
             database, nodes = cluster.disk_mib()
             totals.append(database + nodes)
+            sizes = "SELECT relname, pg_total_relation_size(relid) / 1024 FROM pg_stat_user_tables"
+            print("KiB:", cluster.by_name(sizes).most_common(12), file=sys.stderr)
             print(f"| {cluster.jobs:,} | {database:,.1f} | {nodes:,.1f} |")
     half = len(totals) // 2
     growth = (totals[-1] - totals[half - 1]) * 2**20

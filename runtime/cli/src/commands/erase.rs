@@ -173,7 +173,12 @@ fn show(erasure: &Erasure, arguments: &EraseArguments, console: &mut Console) ->
         console.line(format!("first: {obstacle}"))?;
     }
     if !arguments.yes {
-        console.line("nothing was changed; add `--yes` to erase it")?;
+        let first = if erasure.obstacles.is_empty() {
+            ""
+        } else {
+            "do the above, then "
+        };
+        console.line(format!("nothing was changed; {first}add `--yes` to erase it"))?;
     }
     Ok(())
 }

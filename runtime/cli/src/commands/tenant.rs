@@ -73,7 +73,10 @@ fn list(rows: &[TenantRow], console: &mut Console) -> Result<u8, Failure> {
     for row in rows {
         table.add_row([
             row.tenant.to_string(),
-            words::count(row.jobs),
+            match row.queued_jobs {
+                0 => words::count(row.jobs),
+                queued => format!("{} (+{} queued)", words::count(row.jobs), words::count(queued)),
+            },
             words::count(row.agents),
             words::count(row.waiting),
             row.weight.to_string(),

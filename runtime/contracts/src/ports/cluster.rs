@@ -248,6 +248,11 @@ pub trait Coordinator: Send + Sync {
     /// Returns the number of jobs that are due at this time and have no owner, by their needs.
     fn unclaimed(&self, now: Timestamp) -> Stored<'_, BTreeMap<Resources, u64>>;
 
+    /// Returns those of them that have exactly these needs. Only the coordinator of a cluster has jobs that no node can run.
+    fn unclaimed_with(&self, _needs: Resources, _now: Timestamp) -> Stored<'_, Vec<Assignment>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
     /// Returns the queue of a tenant at this time.
     fn queue(&self, tenant: TenantId, now: Timestamp) -> Stored<'_, TenantQueue>;
 

@@ -298,6 +298,9 @@ pub struct TenantRow {
     pub agents: u64,
     /// Number of queued agents.
     pub waiting: u64,
+    /// Number of jobs that wait for a job slot or a node.
+    #[serde(default)]
+    pub queued_jobs: u64,
     /// Usage in the current hour.
     #[serde(default)]
     pub hour: Amount,

@@ -63,8 +63,8 @@ const CALM_WAIT: Duration = Duration::from_hours(6);
 /// For how long documents and keys are kept whatever is configured: the job that they are for may be on its way.
 const ON_ITS_WAY: Millis = Millis(60 * 60 * 1000);
 
-/// Jobs that are read at once. A store with a damaged journal looks through all jobs for each page, so pages are large.
-const PAGE_ROWS: usize = 10_000;
+/// Jobs that are read at once. A store with a damaged journal looks through all jobs for each page, and a row takes a few KB.
+const PAGE_ROWS: usize = 2_000;
 
 /// The version of the record of a job that is kept: it is written once.
 const WRITTEN: u64 = 1;
@@ -307,7 +307,7 @@ impl Collector {
             bundles.collect().await?;
             answers::forget_old(&**control, now).await?;
             if !gone.is_empty() {
-                self.remove_responses(&gone.iter().copied().collect()).await?;
+                self.remove_responses(&gone).await?;
             }
             control.forget_trail(ago(now, keep.audit)).await?;
         }
@@ -317,14 +317,12 @@ impl Collector {
         let (uploads, bytes) = self.collect_uploads(ago(now, keep.uploads), dry_run).await?;
         (collection.program_folders, collection.uploads) = (laid_out.0, uploads);
         let freed = if dry_run {
-            store.would_free(gone.clone()).await?
+            store.would_free(gone.iter().copied().collect()).await?
         } else {
             self.demand_leader()?;
             store.sweep().await?
         };
-        let receipts = self
-            .collect_receipts(&gone.into_iter().collect(), dry_run)
-            .await?;
+        let receipts = self.collect_receipts(&gone, dry_run).await?;
         (collection.bodies, collection.receipts) = (freed.bodies, receipts.0);
         collection.bytes = freed.bytes + bytes + laid_out.1 + receipts.1;
         if !dry_run {
@@ -434,13 +432,13 @@ impl Collector {
         &self,
         (now, dry_run): (Timestamp, bool),
         collection: &mut Collection,
-    ) -> Result<Vec<JobId>, UserError> {
+    ) -> Result<BTreeSet<JobId>, UserError> {
         let CollectorArguments { jobs, disk, .. } = &self.arguments;
         let serve = self.arguments.serve.now();
         // A dry run removes nothing, so one look at what is kept serves all jobs. With a damaged record each job is looked up.
         let kept = if dry_run { self.kept().await.ok() } else { None };
         let kept: Option<BTreeSet<JobId>> = kept.map(BTreeSet::from_iter);
-        let mut gone = Vec::new();
+        let mut gone = BTreeSet::new();
         let teachers = if dry_run {
             BTreeMap::new()
         } else {
@@ -488,7 +486,7 @@ impl Collector {
                 if is_kept {
                     collection.kept += 1;
                 } else if dry_run || jobs.remove(job_id, seq).await? {
-                    gone.push(job_id);
+                    gone.insert(job_id);
                     collection.early += u64::from(cause == Cause::Room);
                     surplus = surplus.saturating_sub(sizes.get(&job_id).copied().unwrap_or_default());
                 }

@@ -84,6 +84,9 @@ const RESERVED: &str = "the remaining slots are reserved for other tenants";
 /// The start of the detail of a job that a single daemon failed to run, and leaves to a person or to its next start.
 pub(super) const CANNOT_RUN: &str = "the daemon cannot run the job";
 
+/// The detail of the pause of a job that waits for a node with its resources.
+pub(super) const STRANDED: &str = "no node has the resources that the job needs";
+
 /// Most characters of one text of a job, such as why a task has failed, where much is told of it at once.
 const TEXT_CHARS_MAX: usize = 300;
 
@@ -332,6 +335,11 @@ impl JobService {
     /// Returns the time for which the first job in each tenant's queue has waited.
     pub(super) async fn queue_ages(&self) -> Result<BTreeMap<TenantId, Duration>, StoreError> {
         self.shared.queue_ages().await
+    }
+
+    /// Returns the number of a tenant's jobs that are due and have no owner.
+    pub(super) async fn queued(&self, tenant: &TenantId) -> Result<usize, StoreError> {
+        Ok(self.shared.queue_of(tenant).await?.waiting)
     }
 
     /// The jobs that run.

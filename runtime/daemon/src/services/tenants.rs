@@ -58,9 +58,15 @@ impl TenantService {
         })
     }
 
-    async fn row(&self, tenant: TenantId, activity: Activity, statement: &Statement) -> TenantRow {
+    async fn row(
+        &self,
+        tenant: TenantId,
+        activity: Activity,
+        statement: &Statement,
+    ) -> Result<TenantRow, UserError> {
         let (bytes, bytes_max) = self.disk.usage(&tenant).await;
-        TenantRow {
+        Ok(TenantRow {
+            queued_jobs: self.jobs.queued(&tenant).await? as u64,
             jobs: activity.jobs,
             agents: activity.agents,
             waiting: activity.waiting,
@@ -75,7 +81,7 @@ impl TenantService {
             bytes,
             bytes_max,
             tenant,
-        }
+        })
     }
 }
 
@@ -106,7 +112,7 @@ impl TenantReads for Reads {
             let mut rows = Vec::new();
             for (tenant, statement) in statements {
                 let activity = active.get(&tenant).copied().unwrap_or_default();
-                rows.push(self.service.row(tenant, activity, &statement).await);
+                rows.push(self.service.row(tenant, activity, &statement).await?);
             }
             Ok(rows)
         })

@@ -52,10 +52,15 @@ pub(super) async fn read(db: &Database, digest: Digest) -> Result<Blob, StoreErr
     compute(bytes, move || restore(digest, body, packing, bytes)).await
 }
 
-/// Deletes the released blobs that no job references, and the spending of removed jobs from before `month`.
+/// Deletes the released blobs that no job references. The spending of removed jobs is kept as one sum per tenant and hour, from `month` on.
 pub(super) async fn sweep(db: &Database, month: Timestamp) -> Result<Freed, StoreError> {
-    let sql = "DELETE FROM anthill.spending s
-               WHERE hour < $1 AND NOT EXISTS (SELECT FROM anthill.journals j WHERE j.job_id = s.job_id)";
+    let sql = "WITH gone AS (
+                   DELETE FROM anthill.spending s
+                   WHERE (hour < $1 OR job_id <> '') AND NOT EXISTS (SELECT FROM anthill.journals j WHERE j.job_id = s.job_id)
+                   RETURNING *)
+               INSERT INTO anthill.spending AS s
+               SELECT '', hour, tenant, anthill.sum_costs(costs) FROM gone WHERE hour >= $1 GROUP BY hour, tenant
+               ON CONFLICT (job_id, hour, tenant) DO UPDATE SET costs = anthill.add_costs(s.costs, excluded.costs)";
     db.execute(sql, &[&bigint(month.0)]).await?;
     let sql = "DELETE FROM anthill.spending_totals WHERE hour < $1 AND 0 = ALL (costs)";
     db.execute(sql, &[&bigint(month.0)]).await?;

@@ -14,7 +14,7 @@ use crate::Database;
 use crate::columns::{self, fixed, key, only};
 
 /// Heads in each of the two generations. An older one is read from the database again.
-const GENERATION_MAX: usize = 32 * 1024;
+const GENERATION_MAX: usize = 14 * 1024;
 
 /// Numbers the lease requests of this process.
 static REQUESTS: AtomicU64 = AtomicU64::new(0);

@@ -136,7 +136,8 @@ impl Shared {
         Ok(jobs)
     }
 
-    async fn queue_of(&self, tenant: &TenantId) -> Result<TenantQueue, StoreError> {
+    /// Returns the queue of a tenant.
+    pub(super) async fn queue_of(&self, tenant: &TenantId) -> Result<TenantQueue, StoreError> {
         self.cluster
             .coordinator()
             .queue(tenant.clone(), self.clock.now())

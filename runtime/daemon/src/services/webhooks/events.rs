@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::config::EventType;
-use crate::services::jobs::CANNOT_RUN;
+use crate::services::jobs::{CANNOT_RUN, STRANDED};
 
 /// A message, which is the same in every attempt.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -192,6 +192,7 @@ fn described(job: &JobRow, event: &JobEvent) -> Vec<(EventType, Value)> {
             (ReasonCode::AwaitingApproval | ReasonCode::EffectInDoubt | ReasonCode::Unanswered, _) => Vec::new(),
             (ReasonCode::Held, Some(Obstacle::Hold(hold))) if is_of_daemon => vec![blocked(Some(hold.scope.to_string()))],
             (ReasonCode::Held, _) if is_of_daemon => vec![blocked(None)],
+            (ReasonCode::Interrupted, _) if detail == STRANDED => vec![blocked(None)],
             // A daemon resumes its own jobs after a restart or a wait.
             (ReasonCode::Interrupted, _) if is_of_daemon && !detail.starts_with(CANNOT_RUN) => Vec::new(),
             _ if is_of_daemon && until.is_some() => Vec::new(),

@@ -24,6 +24,7 @@ fn a_tenant_near_the_end_of_a_budget_is_named() {
             jobs: 0,
             agents: 0,
             waiting: 0,
+            queued_jobs: 0,
             hour: spent(hour),
             today: spent(today),
             month: spent(month),
