@@ -57,6 +57,9 @@ pub const FRAMES: &str = "anthill_supervisors_frames_total";
 /// took it over) and by `outcome`: `accepted`, `refused` or `open`.
 pub const TIER_RUNS: &str = "anthill_supervisors_tier_runs_total";
 
+/// Starts and ends of delegated tasks, by `event`.
+pub const SUBTASKS: &str = "anthill_supervisors_subtasks_total";
+
 /// Journaled policy decisions, by `decision`.
 pub const POLICY_DECISIONS: &str = "anthill_supervisors_policy_decisions_total";
 /// Outcomes of writes, by `class` and `outcome`.
@@ -261,6 +264,10 @@ fn describe_calls() {
         "Time for which the first job in a tenant's queue has waited, by `tenant`. Moves when a tenant with \
          `queue_max` has more jobs than it may run."
     );
+    describe_counter!(
+        SUBTASKS,
+        "Delegated tasks, by `event` (started, restarted, succeeded or failed). Moves when the agents of a team work."
+    );
 }
 
 /// A counter that appears with its first event shows no increase, and its alert stays silent.
@@ -275,6 +282,9 @@ fn begin_at_zero() {
         counter!(name).increment(0);
     }
     jobs_unclaimed(0);
+    for event in ["started", "restarted", "succeeded", "failed"] {
+        counter!(SUBTASKS, "event" => event).increment(0);
+    }
     for occasion in ["run", "opening"] {
         counter!(CONCLUSIONS_GIVEN_UP, "occasion" => occasion).increment(0);
     }
@@ -344,6 +354,10 @@ pub(crate) fn recall_timed_out(agent: &'static str) {
 pub(crate) fn tier_ended(tenant: &TenantId, (role, tier): (&str, usize), outcome: TierOutcome) {
     let (role, tier) = (labels::ROLES.of_tenant(tenant, role), tier.to_string());
     counter!(TIER_RUNS, "role" => role, "tier" => tier, "outcome" => outcome.as_str()).increment(1);
+}
+
+pub(crate) fn subtask(event: &'static str) {
+    counter!(SUBTASKS, "event" => event).increment(1);
 }
 
 pub(crate) fn job_ended(tenant: &TenantId, status: JobStatus, reason: Option<ReasonCode>, took: Duration) {

@@ -4,10 +4,11 @@ import datetime
 import re
 
 from playwright.sync_api import expect
-from rig import CLERK, pay, sign_in, wait_for
+from rig import CLERK, ROOT, pay, sign_in, wait_for
 from test_pages import button
 
 CAUSE = "<b>no such table</b>"
+REPLY = "**Sold out.** <img src=x> [Order](http://127.0.0.1:9/)"
 
 
 def plant(daemon):
@@ -19,7 +20,7 @@ def plant(daemon):
         'description = "Counts."\neffect = "read"\nprogram = ["sh", "programs/stock.sh"]',
     )
     call = {"tool_calls": [{"tool": "stock", "args": {}}], "latency": "1200ms"}
-    daemon.script([{"when": {"after_tool": False}, **call}, {"text": "Sold out."}])
+    daemon.script([{"when": {"after_tool": False}, **call}, {"text": REPLY}])
     key = daemon.start().key()
     job = daemon.submit(CLERK, key=key, name="broken", labels={"order": "7 & 8"})
     for each in job, daemon.submit(pay(amount=1), key=key, name="sound", user="ada"):
@@ -27,13 +28,14 @@ def plant(daemon):
     return job, key
 
 
-def test_a_tool_failure_is_two_clicks_from_the_list_and_can_be_run_again(daemon, page):
+def test_a_tool_failure_is_one_click_from_the_list_and_can_be_run_again(daemon, page):
     job, key = plant(daemon)
     sign_in(page, f"{daemon.url}/console/jobs", key)
     page.locator("tbody tr", has_text="with failures").get_by_role("link").click()
+    expect(page.locator("article", has_text="which failed")).to_contain_text(CAUSE)
     page.get_by_role("link", name="1 call of stock").click()
     expect(page.locator("article", has_text="which failed")).to_contain_text(CAUSE)
-    steps = page.get_by_role("navigation", name="Steps")
+    steps = page.get_by_role("navigation", name="Tasks and steps").locator(".step")
     expect(steps.locator(".problem")).to_contain_text("stock")
     expect(steps.locator("small").first).to_contain_text(re.compile(r"^[1-9][\d.]* s"))
     task = page.url
@@ -103,7 +105,44 @@ def test_a_job_with_local_files_is_forked_by_its_command(daemon, page):
     daemon.run("run", "todo/job.toml").check_returncode()
     job = daemon.jobs()[0]["job_id"]
     sign_in(page, f"{daemon.url}/console/jobs/{job}", daemon.admin)
-    command = page.locator("#run-again code").text_content().split()
+    command = page.locator("#run-again code").first.text_content().split()
     expect(page.get_by_text("Fork…")).to_have_count(0)
     daemon.run(*command[1:]).check_returncode()
+    expect(page.locator("#eval")).to_contain_text(f"anthill eval record {job}")
     assert len(daemon.jobs()) == 2
+
+
+def test_messages_are_rendered_and_the_job_is_saved_as_an_eval(daemon, page):
+    job, key = plant(daemon)
+    sign_in(page, f"{daemon.url}/console/jobs/{job}", key)
+    reply = page.locator("#transcript .markdown").last
+    expect(reply).to_have_text(REPLY.replace("**", ""))
+    expect(reply.locator("p > *")).to_have_text(["Sold out."])
+    page.get_by_role("link", name="Raw").click()
+    expect(page.locator("#transcript pre").last).to_have_text(REPLY)
+
+    page.get_by_text("Save as an eval…").click()
+    with page.expect_download() as download:
+        page.get_by_role("link", name="Download the eval").click()
+    file = download.value
+    text = file.path().read_text()
+    daemon.write(f"desk/evals/{file.suggested_filename}", f"trouble = []\n{text}")
+    run = daemon.run("eval", "run", "desk", "--only", "broken")
+    assert run.returncode == 0, run.stdout + run.stderr
+
+
+def test_spending_is_charted_by_day_model_and_bundle(daemon, page):
+    job, key = plant(daemon)
+    daemon.run("run", str(ROOT / "examples/brief/job.toml")).check_returncode()
+    sign_in(page, f"{daemon.url}/console/spending", daemon.admin)
+    expect(page.locator("#by-day rect").last).to_be_visible()
+    expect(page.locator("#by-bundle tbody tr")).to_have_count(2)
+    page.locator("#by-bundle").get_by_role("link", name="desk").click()
+    expect(page.locator("#by-model tbody tr")).to_have_count(1)
+    spent = daemon.api(f"jobs/{job}")["spent"]
+    tokens = page.locator("#by-model td").last.text_content()
+    assert int(re.sub(r"\D", "", tokens)) == spent["tokens_in"] + spent["tokens_out"]
+    rows = daemon.api("spending", key=key)["rows"]
+    assert {row["bundle"] for row in rows} == {"desk"}
+    page.goto(f"{daemon.url}/console/spending?tenant=other")
+    expect(page.get_by_text("No job has called a model")).to_be_visible()

@@ -144,6 +144,14 @@ fn a_terminal_gets_the_remedy_on_its_own_line() {
     place
         .in_terminal(["run", "missing.toml"], (200, 20))
         .wait_for("\n  remedy: ");
+    place.write("clerk.md", "---\ntools: []\n---\nAnswer.\n");
+    place.write(
+        "job.toml",
+        "name = \"j\"\ngoal = \"Go.\"\nbundle = \"clerk.md\"\n",
+    );
+    place
+        .in_terminal(["run", "job.toml"], (200, 20))
+        .wait_for("\n  remedy: set `model`");
 }
 
 #[test]

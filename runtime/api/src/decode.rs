@@ -12,7 +12,7 @@ use anthill_contracts::ports::calls::CallView;
 use anthill_contracts::ports::colony::{BundleRow, JobView};
 use anthill_contracts::ports::conversations::{ConversationEntry, ConversationRow};
 use anthill_contracts::ports::fleet::FleetNode;
-use anthill_contracts::ports::inspection::{Activity, CitedSource};
+use anthill_contracts::ports::inspection::{Activity, CitedSource, Spending};
 use anthill_contracts::ports::operations::{Degradation, Health, Hold, TenantRow};
 use anthill_contracts::ports::rollouts::{Rollout, ShadowReport};
 use anthill_contracts::ports::store::{ArtifactRow, TaskRow};
@@ -53,7 +53,7 @@ decode!(
     KnowledgeStats
 );
 decode!(ConversationRow, Page<ConversationEntry>, Page<ConversationRow>);
-decode!(BatchResults, Page<Rollout>, ShadowReport);
+decode!(BatchResults, Page<Rollout>, ShadowReport, Spending);
 decode!(
     Plan,
     Reach,

@@ -1,16 +1,20 @@
 //! Routes for viewing: the caller, the daemon's activity, and views assembled from the rows of jobs.
 
+use std::num::NonZeroU16;
 use std::sync::Arc;
 
 use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::knowledge::report::Reach;
 use anthill_contracts::ports::colony::ColonyGate;
 use anthill_contracts::ports::identity::Role;
-use anthill_contracts::ports::inspection::{Activity, CitedSource};
+use anthill_contracts::ports::inspection::{Activity, CitedSource, Spending};
+use axum::http::header::CONTENT_TYPE;
+use axum::response::IntoResponse;
 use axum::{Extension, Json};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::eval::RecordedJob;
 use crate::extract::{InPath, InQuery, Session};
 use crate::problem::Problem;
 use crate::route::Route;
@@ -46,6 +50,16 @@ struct CitationPath {
     number: u32,
 }
 
+/// Selects the period of a report.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct SpendingQuery {
+    /// Number of days up to and including today; defaults to 30.
+    days: Option<NonZeroU16>,
+}
+
+const TOML: &str = "application/toml";
+
 /// The routes of this file.
 pub(crate) fn routes() -> Vec<Route> {
     let viewer = Role::Viewer;
@@ -58,6 +72,21 @@ pub(crate) fn routes() -> Vec<Route> {
             activity,
         )
         .answers::<Activity>(),
+        Route::get(
+            "/v1/spending",
+            viewer,
+            "Sum up the spending of stored jobs by day, model and bundle",
+            spending,
+        )
+        .query::<SpendingQuery>()
+        .answers::<Spending>(),
+        Route::get(
+            "/v1/jobs/{job_id}/eval",
+            viewer,
+            "Turn a finished job without documents into an eval's file",
+            eval,
+        )
+        .answers_bytes(TOML),
         Route::get(
             "/v1/jobs/{job_id}/tree",
             viewer,
@@ -117,6 +146,16 @@ async fn me(Session { caller, colony }: Session) -> Json<Identity> {
 
 async fn activity(session: Session, gate: Gate) -> Answer<Activity> {
     Ok(Json(gate.inspection(&session.caller)?.activity().await?))
+}
+
+async fn spending(session: Session, gate: Gate, InQuery(query): InQuery<SpendingQuery>) -> Answer<Spending> {
+    let days = query.days.map_or(30, NonZeroU16::get);
+    Ok(Json(gate.inspection(&session.caller)?.spending(days).await?))
+}
+
+async fn eval(session: Session, InPath(at): InPath<JobPath>) -> Result<impl IntoResponse, Problem> {
+    let job = RecordedJob::read(&*session.colony.jobs, at.job_id).await?;
+    Ok(([(CONTENT_TYPE, TOML)], job.into_lone_file()?))
 }
 
 async fn tree(

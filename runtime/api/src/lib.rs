@@ -14,6 +14,7 @@ mod client;
 mod conversations;
 mod decode;
 mod endpoint;
+pub mod eval;
 mod events;
 mod extract;
 mod front;

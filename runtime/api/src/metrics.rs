@@ -9,6 +9,8 @@ pub type MetricsPage = Arc<dyn Fn() -> String + Send + Sync>;
 
 /// Requests that were answered, by the `status` of their answer. Those that break a rule of HTTP itself are not among them.
 pub const REQUESTS: &str = "anthill_api_requests_total";
+/// Those of them that called a model, by `status`.
+pub const ENDPOINT_CALLS: &str = "anthill_api_endpoint_calls_total";
 /// Connections that are open, by `listener`: `http` or `socket`.
 pub const CONNECTIONS: &str = "anthill_api_connections";
 /// How often a further connection came when as many were open as may be, by `listener`. For it the oldest without a known caller
@@ -41,6 +43,10 @@ const OUTCOMES: [&str; 10] = [
 /// Describes every metric of this crate to the installed recorder.
 pub fn describe() {
     describe_counter!(
+        ENDPOINT_CALLS,
+        "Calls of the model endpoint, by `status`. Moves when a response or its stream starts."
+    );
+    describe_counter!(
         REQUESTS,
         "API requests served, by `status`. Moves when a request completes, successfully or not."
     );
@@ -69,6 +75,7 @@ pub fn describe() {
 fn begin_at_zero() {
     for status in STATUSES {
         counter!(REQUESTS, "status" => status).increment(0);
+        counter!(ENDPOINT_CALLS, "status" => status).increment(0);
     }
     for outcome in OUTCOMES {
         counter!(TOKENS, "outcome" => outcome).increment(0);

@@ -345,6 +345,9 @@ async fn answer_in_time(State(time_max): State<Duration>, request: Request, next
             Problem(UserError::new(&codes::DEFECT, message)).into_response()
         });
     let status = response.status().as_str().to_owned();
+    if is_model_call {
+        ::metrics::counter!(metrics::ENDPOINT_CALLS, "status" => status.clone()).increment(1);
+    }
     ::metrics::counter!(metrics::REQUESTS, "status" => status).increment(1);
     if is_of_endpoint {
         return endpoint::for_openai_clients(response).await;

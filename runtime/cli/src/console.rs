@@ -179,20 +179,56 @@ pub fn rendered(text: &clap::builder::StyledStr) -> Result<(), Failure> {
     Ok(())
 }
 
+/// The words with which the advice at the end of a message starts.
+const ADVICE: [&str; 14] = [
+    "add ",
+    "check ",
+    "choose ",
+    "create ",
+    "did you mean ",
+    "pass ",
+    "put ",
+    "remove ",
+    "rename ",
+    "run ",
+    "set ",
+    "specify ",
+    "start ",
+    "use ",
+];
+
+/// Returns a problem and its one remedy. The advice in a message is more specific than that of its code, and replaces it.
+fn with_one_remedy<'a>(code: &Code, message: &'a str, remedy: &str) -> (&'a str, String) {
+    let clauses = message
+        .match_indices([':', ';'])
+        .filter_map(|(at, _)| Some((&message[..at], message[at + 1..].strip_prefix(' ')?)));
+    let mut advised = clauses.filter(|(problem, rest)| {
+        problem.matches('`').count() % 2 == 0 && ADVICE.iter().any(|word| rest.starts_with(word))
+    });
+    // A paused job must be resumed, whatever else is done. Several pieces of advice belong to several problems.
+    if let Some((problem, advice)) = advised
+        .next()
+        .filter(|_| !remedy.contains("job resume") && advised.next().is_none())
+    {
+        return (problem, advice.to_owned());
+    }
+    let remedy = match remedy
+        .strip_prefix("fix the reported ")
+        .map(|rest| rest.split_once("; "))
+    {
+        Some(Some((_, advice))) if code != &codes::REQUEST_INVALID => advice.to_owned(),
+        Some(_) if !remedy.contains(',') => format!("see `anthill explain {}`", code.id),
+        _ => remedy.to_owned(),
+    };
+    (message, remedy)
+}
+
 /// Prints an error and its remedy: on two lines in a terminal, and otherwise on one, as text or as JSON.
 pub fn report(code: &Code, [message, remedy]: &[String; 2], json: bool) {
     let line = if json {
         json!({ "error": { "code": code.id, "message": message, "remedy": remedy } }).to_string()
     } else if io::stderr().is_terminal() {
-        // Such a message says itself what to fix.
-        let remedy = match remedy
-            .strip_prefix("fix the reported ")
-            .map(|rest| rest.split_once("; "))
-        {
-            Some(Some((_, advice))) => advice.to_owned(),
-            Some(None) if !remedy.contains(',') => format!("see `anthill explain {}`", code.id),
-            _ => remedy.clone(),
-        };
+        let (message, remedy) = with_one_remedy(code, message, remedy);
         format!(
             "error: {}: {}\n  remedy: {}",
             code.id,

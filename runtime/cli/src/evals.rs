@@ -30,17 +30,16 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::is_name;
 use anthill_contracts::job::budget::Limits;
 use anthill_contracts::job::bundle::BundleRef;
-use anthill_contracts::job::plan::Condition;
-use anthill_contracts::job::spec::{JobSpec, Quality};
-use anthill_contracts::ports::store::JobStatus;
+use anthill_contracts::job::spec::JobSpec;
 use schemars::JsonSchema;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{self, MapAccess, Visitor};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Deserializer};
 
 use crate::job_file::{self, JobFlags};
 use crate::{bundles, document, embedded};
 
+pub use anthill_api::eval::Expect;
 pub use commit::at_commit;
 pub use compare::{Comparison, Figure, Tally};
 pub use kept::{KeptBundle, at_address};
@@ -76,53 +75,6 @@ pub enum EvalJob {
     File(PathBuf),
     /// An inline job.
     Inline(Box<JobSpec>),
-}
-
-/// Expected outcome of an eval's job.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields)]
-pub struct Expect {
-    /// Expected final status of the job.
-    pub status: JobStatus,
-    /// Minimum score from the job's checks, from 0 to 1.
-    pub score_min: Option<Quality>,
-    /// Conditions that the result must meet, in the syntax of plan conditions: `{at = "/total", above = 0}`.
-    pub result: Vec<Condition>,
-}
-
-impl Default for Expect {
-    fn default() -> Self {
-        Self {
-            status: JobStatus::Succeeded,
-            score_min: None,
-            result: Vec::new(),
-        }
-    }
-}
-
-impl Expect {
-    /// Why a run could not be held to it.
-    fn flaw(&self) -> Option<String> {
-        let flaw = |condition: &Condition| {
-            let at = condition.at.as_deref().unwrap_or_default();
-            if condition.comparisons() != 1 {
-                Some("specify exactly one of `is`, `not`, `above` and `below`")
-            } else if !condition.of.is_empty() {
-                Some("remove `of`: the condition applies to the job's result")
-            } else if !at.is_empty() && !at.starts_with('/') {
-                Some("`at`: expected a JSON pointer, which starts with `/`")
-            } else {
-                None
-            }
-        };
-        let mut flaws = (1..).zip(&self.result);
-        flaws.find_map(|(number, condition)| {
-            Some(format!(
-                "`expect.result`, condition {number}: {}",
-                flaw(condition)?
-            ))
-        })
-    }
 }
 
 /// Reads a path or a job. An untagged enum would say of a misspelt key only that nothing fits.

@@ -8,12 +8,13 @@ use crate::site::Site;
 use crate::visit::Visit;
 
 /// Paths and names of the sections.
-const SECTIONS: [(&str, &str); 6] = [
+const SECTIONS: [(&str, &str); 7] = [
     ("", "Needs me"),
     ("jobs", "Jobs"),
     ("conversations", "Chats"),
     ("knowledge", "Knowledge"),
     ("rollouts", "Rollouts"),
+    ("spending", "Spending"),
     ("fleet", "Fleet"),
 ];
 

@@ -15,6 +15,7 @@ mod api;
 mod assets;
 mod layout;
 mod live;
+mod markdown;
 mod oidc;
 mod pages;
 mod routes;

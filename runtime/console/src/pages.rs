@@ -22,7 +22,9 @@ mod overview;
 mod rerun;
 mod rollouts;
 mod rows;
+mod spending;
 mod switches;
+mod task_tree;
 mod transcript;
 mod verdict;
 
@@ -44,6 +46,7 @@ pub(crate) async fn render(visit: &Visit) -> Result<View, UserError> {
         ["knowledge", signal] => knowledge::lesson(visit, signal).await,
         ["knowledge", signal, "revoke"] => knowledge::confirm(visit, signal).await,
         ["rollouts"] => Ok(rollouts::page(visit).await),
+        ["spending"] => Ok(spending::page(visit).await),
         ["fleet"] => Ok(fleet::page(visit).await),
         ["fleet", action] => switches::confirm(visit, action)?.ok_or_else(not_found),
         _ => Err(not_found()),

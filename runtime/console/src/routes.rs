@@ -168,7 +168,7 @@ async fn signed_in(site: &Site, visit: &Visit, request: Request) -> Result<Respo
         visit.path.split('/').collect::<Vec<_>>().as_slice(),
     ) {
         (Method::GET, ["live"]) => live::stream(site, visit),
-        (Method::GET, ["jobs", job_id, file @ ..]) if matches!(file, ["bodies", _] | ["table"]) => {
+        (Method::GET, ["jobs", job_id, file @ ..]) if matches!(file, ["bodies", _] | ["table" | "eval"]) => {
             let bytes = visit
                 .api
                 .bytes(&format!("jobs/{job_id}/{}", file.join("/")), &[])

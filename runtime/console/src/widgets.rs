@@ -14,7 +14,7 @@ use maud::{Markup, html};
 use crate::visit::Visit;
 
 /// Maximum number of bytes of one text on a page.
-const TEXT_BYTES_MAX: usize = 200_000;
+pub(crate) const TEXT_BYTES_MAX: usize = 200_000;
 
 /// Renders one of the daemon's own messages, in which backticks enclose names and commands.
 pub(crate) fn message(text: &str) -> Markup {

@@ -12,6 +12,8 @@ use super::*;
 
 use ModelApi::{Chat, Messages, Responses};
 
+mod fuzz;
+
 const APIS: [ModelApi; 3] = [Chat, Responses, Messages];
 
 /// Its order is not that of its names, nor of `required`.

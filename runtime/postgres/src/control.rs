@@ -120,21 +120,17 @@ impl PgControl {
         }
     }
 
-    async fn settle(&self, id: i64) {
-        let mut settled = self.settled.lock().await;
-        settled.push(id);
-        if settled.len() >= SETTLED_MAX {
-            let ids = std::mem::take(&mut *settled);
-            let db = self.db.clone();
-            // The write must not wait for this. If it fails, the ids expire.
-            tokio::spawn(async move {
-                let sql = "DELETE FROM anthill.control_writes WHERE id = ANY ($1)";
-                db.connection().await?.execute(sql, &[&ids]).await
-            });
-        }
+    async fn delete_settled(&self) -> Result<(), StoreError> {
+        let ids = match &mut *self.settled.lock().await {
+            ids if ids.len() >= SETTLED_MAX => std::mem::take(ids),
+            _ => return Ok(()),
+        };
+        let sql = "DELETE FROM anthill.control_writes WHERE id = ANY ($1)";
+        self.db.execute(sql, &[&ids]).await.map(drop)
     }
 
     async fn write(&self, row: Option<&RowChange>, log: &LogChange) -> Result<Outcome, StoreError> {
+        self.delete_settled().await?;
         // Each `RandomState` has a new random key.
         let id = RandomState::new().hash_one(0).cast_signed();
         let new = row.and_then(|row| row.new.as_ref());
@@ -170,7 +166,7 @@ impl PgControl {
         };
         let rows = self.db.retry(attempt).await?;
         if attempts.into_inner() == 1 {
-            self.settle(id).await;
+            self.settled.lock().await.push(id);
         }
         Ok(match rows.first().map(|row| row.get(0)) {
             Some("written" | "repeated") => Outcome::Written,

@@ -21,7 +21,7 @@ use anthill_contracts::job::table::chunk_warning;
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::{
-    ArtifactRow, Costs, JobRow, JobStatus, Memo, QuestionRow, StepRow, TaskRow,
+    ArtifactRow, Costs, DailySpending, JobRow, JobStatus, Memo, QuestionRow, StepRow, TaskRow,
 };
 
 use calls::CallFacts;
@@ -46,6 +46,7 @@ pub struct JobFold {
     steps: u64,
     /// What models have cost within each hour, by its start.
     costs: BTreeMap<Timestamp, Costs>,
+    spending: Vec<DailySpending>,
     /// What is set aside for the models of steps under way, and in which hour they were asked, where they were.
     held: BTreeMap<StepId, (Amount, Option<Timestamp>)>,
     versions: HashMap<(ArtifactId, u32), VersionEntry>,
@@ -128,6 +129,7 @@ impl JobFold {
             times: Vec::new(),
             steps: 0,
             costs: BTreeMap::new(),
+            spending: Vec::new(),
             held: BTreeMap::new(),
             versions: HashMap::new(),
             calls: Vec::new(),
@@ -215,6 +217,7 @@ impl JobFold {
             user: spec.end_user().cloned(),
             labels: spec.labels.clone(),
             conversation: spec.conversation.as_ref().map(|context| context.key.clone()),
+            spending: self.spending.clone(),
         })
     }
 
@@ -363,7 +366,9 @@ impl JobFold {
             // What was set aside stays among the costs. Earlier versions have not recorded that it was asked for.
             JobEvent::StepLost { step_id, .. } => {
                 self.ask(step_id, at, delta);
-                self.held.remove(&step_id);
+                if let Some((amount, asked)) = self.held.remove(&step_id) {
+                    DailySpending::add_to(&mut self.spending, asked.unwrap_or(at), None, amount);
+                }
             }
             JobEvent::StepRecorded { task_id, step } => {
                 let details = step.details.as_deref();
@@ -403,6 +408,7 @@ impl JobFold {
 
     fn record(&mut self, task_id: TaskId, step: StepRecord, at: Timestamp, delta: &mut Delta) {
         let at_bound = step.billing().at_bound;
+        DailySpending::add_to(&mut self.spending, at, Some(&step.kind), step.cost);
         let row = StepRow {
             task_id,
             step_id: step.step_id,

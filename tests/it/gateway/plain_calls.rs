@@ -383,3 +383,33 @@ fn the_embeddings_of_the_knowledge_layer_are_booked_and_stop_at_a_budget() {
         );
     });
 }
+
+#[test]
+fn calls_are_counted_by_status() {
+    let model = ModelServer::start(|call| call.says("Hello."));
+    let served = Served::start(&model.config(Protocol::Openai, ""));
+    let client = Worker::of(&served, "web");
+    converse(&served, &client, 2);
+    client.post_with(CHAT, "", &json!([]));
+    let count = |status| {
+        served.metric(&format!(
+            "anthill_api_endpoint_calls_total{{status=\"{status}\"}}"
+        ))
+    };
+    assert_eq!([200, 400].map(count), [Some(2.0), Some(1.0)]);
+}
+
+#[test]
+fn spending_includes_the_rows_that_an_older_version_wrote() {
+    let Some(database) = Postgres::start() else { return };
+    let model = ModelServer::start(|call| call.says("Hello."));
+    let cluster = Cluster::start(&database.url(), 1, &model.config(Protocol::Openai, ""));
+    converse(&cluster[0], &Worker::of(&cluster[0], "web"), 2);
+    let spending = rows(&cluster[0], "/v1/spending");
+    assert!(spending[0]["tokens"].as_u64() > Some(0));
+    database.psql(
+        &database.url(),
+        "UPDATE anthill.journals SET summary = summary::jsonb - 'spending'",
+    );
+    assert_eq!(rows(&cluster[0], "/v1/spending"), spending);
+}

@@ -425,6 +425,22 @@ fn a_tree_obeys_a_hold_on_delegation_takes_one_job_slot_and_counts_as_one_for_a_
     place.run(["resume", "tool:delegate"]).ok();
     wait_for("its end", || (newest()["status"] == "succeeded").then_some(()));
     first.kill();
+    assert_eq!(
+        served.metric(r#"anthill_supervisors_subtasks_total{event="succeeded"}"#),
+        Some(6.0)
+    );
+    let spending = served.admin(("GET", "/v1/spending"), None).json();
+    let tokens: Option<u64> = spending["rows"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(|row| row["tokens"].as_u64())
+        .sum();
+    let spent: Option<u64> = ["tokens_in", "tokens_out"]
+        .into_iter()
+        .map(|name| newest()["spent"][name].as_u64())
+        .sum();
+    assert_eq!(tokens, spent, "the calls of children count once");
 
     place.run(["run", "job.toml"]).ok();
     // The daemon measures a tenant at most once a second.

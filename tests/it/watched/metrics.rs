@@ -125,7 +125,17 @@ anthill_actors_knowledge_replica_lag_seconds
 ";
 
 /// What no such workload moves, with the reason, and with the test that does.
-const UNMOVED: [(&str, &str, &str); 36] = [
+const UNMOVED: [(&str, &str, &str); 38] = [
+    (
+        "anthill_supervisors_subtasks_total",
+        "a team",
+        "tests/it/shapes/children.rs::a_tree_obeys_a_hold_on_delegation_takes_one_job_slot_and_counts_as_one_for_a_quota",
+    ),
+    (
+        "anthill_api_endpoint_calls_total",
+        "a client of the endpoint",
+        "tests/it/gateway/plain_calls.rs::calls_are_counted_by_status",
+    ),
     (
         "anthill_daemon_conversation_messages_total",
         "a conversation",

@@ -15,6 +15,7 @@ pub mod http;
 pub mod jobs;
 pub mod loopback;
 pub mod model_server;
+pub mod mutation;
 pub mod node_key;
 pub mod postgres;
 pub mod prometheus;

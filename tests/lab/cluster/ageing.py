@@ -232,7 +232,8 @@ class AgeingCluster:
         ]
 
 
-def compare(options: argparse.Namespace) -> None:
+def compare(options: argparse.Namespace) -> bool:
+    """Returns whether every ratio is within its limit."""
     with ExitStack() as stack:
         cluster = AgeingCluster(options, stack, "90days")
         columns = []
@@ -248,9 +249,10 @@ def compare(options: argparse.Namespace) -> None:
         ratio = large[name] / value
         verdict = "" if ratio <= RATIO_MAX else f", above {RATIO_MAX}"
         print(f"| {name} | {value:,.1f} | {large[name]:,.1f} | {ratio:.2f}{verdict} |")
+    return all(large[name] <= value * RATIO_MAX for name, value in small.items())
 
 
-def retention(options: argparse.Namespace) -> None:
+def retention(options: argparse.Namespace) -> bool:
     """Runs rounds of jobs that expire at once. `gc` and `VACUUM` stand in for their timers."""
     print("\n| Jobs run | MiB in PostgreSQL | MiB on the nodes |\n|---|---|---|")
     totals = []
@@ -274,6 +276,7 @@ def retention(options: argparse.Namespace) -> None:
     verdict = "levels off" if ratio <= 1.1 else "does not level off"
     print(f"\nDisk use {verdict}: in the second half it changed by a factor of")
     print(f"{ratio:.2f} (at most 1.1), or by {per_job:,.0f} bytes per job.")
+    return ratio <= 1.1
 
 
 def main() -> None:
@@ -297,12 +300,11 @@ def main() -> None:
         parser.error("--small and the step to --large must each hold three samples")
     if options.rounds < 2:
         parser.error("--rounds must be at least 2")
-    if options.only != "retention":
-        compare(options)
+    is_flat = options.only == "retention" or compare(options)
     # The first table is kept if the second part is interrupted.
     sys.stdout.flush()
-    if options.only != "costs":
-        retention(options)
+    levels_off = options.only == "costs" or retention(options)
+    sys.exit(0 if is_flat and levels_off else 1)
 
 
 if __name__ == "__main__":

@@ -1,5 +1,6 @@
 //! Whether a job has come to what its eval expects.
 
+use anthill_api::eval::value_of;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
 use serde_json::Value;
 
@@ -35,14 +36,6 @@ impl Ending {
             result: body.map_or(Value::Null, value_of),
         }
     }
-}
-
-/// A result as conditions see it: data, or a text without the white space around it.
-pub(super) fn value_of(body: &[u8]) -> Value {
-    // A text such as `12` is JSON too, and stays a text.
-    let begins_data = matches!(body.trim_ascii_start().first(), Some(b'{' | b'['));
-    let data = begins_data.then(|| serde_json::from_slice(body).ok()).flatten();
-    data.unwrap_or_else(|| Value::from(String::from_utf8_lossy(body).trim()))
 }
 
 /// What is not as it was expected; empty where the job has passed.

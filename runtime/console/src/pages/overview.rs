@@ -1,9 +1,8 @@
-//! The overview of a job: why it is not moving, its plan, its timeline and its supervision tree.
+//! The overview of a job: why it is not moving, its tasks and steps, its plan, its timeline and its supervision tree.
 
-use anthill_api::team::{TeamMember, steps_of};
+use anthill_api::team::steps_of;
 use anthill_api::tree::{PAGE_TASKS, Tree};
 use anthill_contracts::id::JobId;
-use anthill_contracts::job::budget::Usd;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::job::trouble::Trouble;
@@ -13,7 +12,7 @@ use anthill_text::figures::{self, count, counted};
 use anthill_text::line::shortened;
 use maud::{Markup, html};
 
-use super::{graph, rerun};
+use super::{graph, rerun, transcript};
 use crate::visit::Visit;
 use crate::widgets::{badge, cost, empty, is_answerable, loaded, reasons, score, section, stats, table};
 
@@ -42,21 +41,7 @@ pub(super) async fn content(visit: &Visit, job: &JobRow) -> Markup {
         .iter()
         .flat_map(Plan::iter)
         .any(|node| node.parent().is_some());
-    let has_children = tree
-        .iter()
-        .flat_map(|tree| &tree.tasks)
-        .any(|task| task.child.is_some());
-    let team = if delegates || has_children {
-        Some(
-            visit
-                .api
-                .get::<Vec<TeamMember>>(&format!("jobs/{}/team", job.job_id), &[])
-                .await,
-        )
-    } else {
-        None
-    };
-    // The team's tree shows the subtasks.
+    // The tree of tasks shows the subtasks.
     let plan = plan.map(|mut plan| {
         plan.nodes.retain(|node| node.parent().is_none());
         plan
@@ -84,10 +69,10 @@ pub(super) async fn content(visit: &Visit, job: &JobRow) -> Markup {
             }
             @if job.output.is_some() { " " a.button href={ "jobs/" (job.job_id) "/result" } { "Open the result" } }
         } })))
-        @if let Some(team) = &team { (section("Team", loaded(team, |team| html! { div.card { ul.tree { (members(team)) } } }))) }
+        @if job.tasks > 0 { (section("Tasks and steps", loaded(&transcript::first(visit, job).await, Markup::clone))) }
         (section("Plan", loaded(&plan, |plan| if plan.nodes.is_empty() { empty("The job has no plan yet.") } else { graph::plan(visit, plan, tree.as_ref().ok()) })))
         (section("Timeline", loaded(&tree, |tree| timeline(visit, job, tree))))
-        @if team.is_none() { (section("Supervision tree", loaded(&tree, |tree| supervision(visit, job, tree)))) }
+        @if !delegates { (section("Supervision tree", loaded(&tree, |tree| supervision(visit, job, tree)))) }
         (rerun::forms(visit, job, None).await)
     }
 }
@@ -112,29 +97,13 @@ pub(super) fn task_link(job: &JobRow, task: &TaskRow) -> Markup {
     link_in(job.job_id, task)
 }
 
-/// Draws members of one depth, each followed by those below it.
-fn members(team: &[TeamMember]) -> Markup {
-    let depth = team.first().map_or(0, |first| first.depth);
-    html! { @for group in team.chunk_by(|_, next| next.depth > depth) { li {
-        @let TeamMember { job_id, task, runs_on, .. } = &group[0];
-        strong { (task.role.as_deref().unwrap_or_default()) } " " (link_in(*job_id, task)) " " (state(task)) " "
-        @if task.attempt > 1 { span.badge.warn { (counted(u64::from(task.attempt - 1), "restart")) } " " }
-        small.muted {
-            (Usd(task.spent.usd_micro)) " · " (counted(task.spent.tokens_in + task.spent.tokens_out, "token"))
-            @if let Some(child) = &task.child { " · " a href={ "jobs/" (child.job_id) } { "child job" } }
-            @if let Some(node) = runs_on.as_ref().filter(|node| !node.is_empty()) { " on " (node) }
-        }
-        @if group.len() > 1 { ul { (members(&group[1..])) } }
-    } } }
-}
-
-fn link_in(job_id: JobId, task: &TaskRow) -> Markup {
+pub(super) fn link_in(job_id: JobId, task: &TaskRow) -> Markup {
     let (job_id, task_id) = steps_of(job_id, task);
     html! { a href={ "jobs/" (job_id) "/tasks/" (task_id) } { (task.node) @if let Some(label) = &task.label { " · " (shortened(label, 60)) } } }
 }
 
 /// Renders a task's state. One that has started and is pending again waits for something.
-fn state(task: &TaskRow) -> Markup {
+pub(super) fn state(task: &TaskRow) -> Markup {
     badge(if task.status == TaskStatus::Pending && task.attempt > 0 {
         "waiting"
     } else {

@@ -1,10 +1,11 @@
-//! The forms that redo a task and fork a job.
+//! The forms that redo a task, fork a job and save it as an eval.
 
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::ports::identity::{Caller, Role};
 use anthill_contracts::ports::store::{JobRow, JobStatus, TaskRow};
 use maud::{Markup, html};
+use serde_json::Value;
 
 use crate::visit::Visit;
 use crate::widgets::section;
@@ -52,8 +53,29 @@ pub(super) async fn forms(visit: &Visit, job: &JobRow, task: Option<&TaskRow>) -
                 }
                 button.primary { "Start the fork" }
             })) } }
+            @if job.status != JobStatus::Cancelled && job.conversation.is_none() { (eval(visit, job).await) }
         } } },
     )
+}
+
+/// Offers the eval's file, or the command that also copies its documents.
+async fn eval(visit: &Visit, job: &JobRow) -> Markup {
+    let id = job.job_id;
+    let first = visit
+        .api
+        .get::<Value>(&format!("jobs/{id}/frames"), &[("limit", "1")])
+        .await
+        .unwrap_or_default();
+    let spec = &first["rows"][0]["events"][0]["job_submitted"]["spec"];
+    html! { @if spec.is_object() && spec["rows"].is_null() { details #eval {
+        summary.button { "Save as an eval…" }
+        @if spec["inputs"][0].is_null() {
+            p.muted { "The eval expects this job's outcome. Put the file into the bundle's " code { "evals" } " folder, and correct its " code { "[expect]" } " if that outcome was wrong." }
+            a.button.primary href={ "jobs/" (id) "/eval" } download={ (job.name) ".toml" } { "Download the eval" }
+        } @else {
+            p.muted { "The eval needs the job's documents. In the bundle's folder, run " code { "anthill eval record " (id) } }
+        }
+    } } }
 }
 
 /// A subtask is redone with its parent, and a turn's reply has been sent.

@@ -1,38 +1,33 @@
-//! The transcript of a task, with the lessons that its agents were shown.
+//! The messages of a task and the lessons that its agents were shown, beside the tree of the job's tasks.
 
 use anthill_api::Page;
-use anthill_api::transcript::{Transcript, TranscriptStep};
+use anthill_api::team::TeamMember;
+use anthill_api::transcript::{Transcript, TranscriptPart, TranscriptStep};
 use anthill_contracts::fault::UserError;
+use anthill_contracts::job::budget::Usd;
 use anthill_contracts::job::step::StepKind;
 use anthill_contracts::knowledge::report::SignalRow;
 use anthill_contracts::ports::store::JobRow;
-use anthill_text::figures;
+use anthill_text::figures::{self, counted};
 use maud::{Markup, html};
 
 use super::knowledge::wording;
+use super::overview::task_link;
+use super::task_tree::TaskTree;
 use super::{rerun, verdict};
+use crate::markdown;
 use crate::site::url;
 use crate::visit::Visit;
 use crate::widgets::{badge, cost, empty, job_link, section, short_id, stats, text, time};
 
+/// Maximum number of tasks plus frames of a job whose overview opens a task. Each update of that page reads the whole journal.
+const OPENED_JOB_SIZE_MAX: u64 = 1000;
+
+/// Renders the page of a task.
 pub(super) async fn content(visit: &Visit, job: &JobRow, task_id: &str) -> Result<Markup, UserError> {
-    let path = format!("jobs/{}/tasks/{task_id}/transcript", job.job_id);
-    let Transcript {
-        task,
-        lessons,
-        control,
-        restarts,
-        steps,
-        next,
-    } = visit.api.get(&path, &[("from", visit.query.get("from"))]).await?;
-    let api = visit.api.of_tenant(job.tenant.as_str());
-    let mut shown = Vec::new();
-    for signal in lessons {
-        let found = api
-            .get::<Page<SignalRow>>("knowledge/signals", &[("id", &signal.to_string())])
-            .await;
-        shown.push((signal, found.ok().and_then(|mut page| page.rows.pop())));
-    }
+    let transcript = read(visit, job, task_id, visit.query.get("from")).await?;
+    let task = &transcript.task;
+    let team = team(visit, job).await?;
     Ok(html! {
         h2 { "Task " (task.node) @if let Some(label) = &task.label { " · " (label) } }
         (stats(&[
@@ -42,46 +37,138 @@ pub(super) async fn content(visit: &Visit, job: &JobRow, task_id: &str) -> Resul
             ("Score", html! { @match &task.score { Some(score) => { ((score.score_milli + 5) / 10) " %" }, None => span.muted { "not scored" } } }),
         ]))
         @if let Some(detail) = &task.detail { div.problem { p { (detail) } } }
-        @if !restarts.is_empty() { (section("Restarts", html! { ol.card { @for reason in &restarts { li { (reason) } } } })) }
+        div.steps { (tree(visit, job, team, &transcript)) div { (messages(visit, job, &transcript).await) } }
+        (rerun::forms(visit, job, Some(task)).await)
+        @if task.status.is_terminal() && task.role.is_some() { (verdict::form(visit, job.job_id, Some(task.task_id))) }
+    })
+}
+
+/// Renders the tree for a job's overview. It opens the first task with a failure, or else the first with a step.
+pub(super) async fn first(visit: &Visit, job: &JobRow) -> Result<Markup, UserError> {
+    let team = team(visit, job).await?;
+    let failed = job.trouble.iter().flat_map(|trouble| {
+        trouble
+            .tasks
+            .iter()
+            .map(|task| task.task_id)
+            .chain(trouble.tools.iter().map(|tool| tool.task_id))
+    });
+    let own = || {
+        team.iter()
+            .filter(|member| member.job_id == job.job_id && member.task.child.is_none())
+            .map(|member| &member.task)
+    };
+    let opened = failed
+        .filter_map(|task_id| own().find(|task| task.task_id == task_id))
+        .chain(own().filter(|task| task.spent.steps > 0))
+        .next()
+        .filter(|_| job.tasks + job.seq <= OPENED_JOB_SIZE_MAX);
+    let Some(task) = opened else {
+        return Ok(TaskTree { job, open: None }.render(&team));
+    };
+    let transcript = read(visit, job, &task.task_id.to_string(), "").await?;
+    Ok(html! { div.steps {
+        (tree(visit, job, team, &transcript))
+        div { h3 { "Task " (task_link(job, &transcript.task)) } (messages(visit, job, &transcript).await) }
+    } })
+}
+
+async fn read(visit: &Visit, job: &JobRow, task_id: &str, from: &str) -> Result<Transcript, UserError> {
+    let path = format!("jobs/{}/tasks/{task_id}/transcript", job.job_id);
+    visit.api.get(&path, &[("from", from)]).await
+}
+
+async fn team(visit: &Visit, job: &JobRow) -> Result<Vec<TeamMember>, UserError> {
+    visit.api.get(&format!("jobs/{}/team", job.job_id), &[]).await
+}
+
+fn tree(visit: &Visit, job: &JobRow, mut team: Vec<TeamMember>, transcript: &Transcript) -> Markup {
+    let task = &transcript.task;
+    // A large job's list has only its first tasks.
+    if team.iter().all(|member| member.task.task_id != task.task_id) {
+        team.push(TeamMember {
+            job_id: job.job_id,
+            depth: 0,
+            runs_on: None,
+            task: task.clone(),
+        });
+    }
+    let steps = html! { @for entry in &transcript.steps { li.step { div.problem[has_failed(entry)] {
+        a href={ (visit.changed(&visit.path, &[])) "#" (entry.step.step_id) } { (entry.step.seq) ". " (entry.title) }
+        small.muted { (usage(entry)) }
+    } } } };
+    TaskTree {
+        job,
+        open: Some((task.task_id, steps)),
+    }
+    .render(&team)
+}
+
+async fn messages(visit: &Visit, job: &JobRow, transcript: &Transcript) -> Markup {
+    let Transcript {
+        task,
+        restarts,
+        steps,
+        ..
+    } = transcript;
+    let api = visit.api.of_tenant(job.tenant.as_str());
+    let mut shown = Vec::new();
+    for signal in &transcript.lessons {
+        let found = api
+            .get::<Page<SignalRow>>("knowledge/signals", &[("id", &signal.to_string())])
+            .await;
+        shown.push((signal, found.ok().and_then(|mut page| page.rows.pop())));
+    }
+    let raw = visit.query.get("raw");
+    html! {
+        @if !restarts.is_empty() { (section("Restarts", html! { ol.card { @for reason in restarts { li { (reason) } } } })) }
         (section("Lessons shown", html! {
-            @if shown.is_empty() { p.muted { @if control { "None: the task was in the control group." } @else { "None." } } }
+            @if shown.is_empty() { p.muted { @if transcript.control { "None: the task was in the control group." } @else { "None." } } }
             @else { ul.card { @for (signal, row) in &shown { li {
                 a href=(url(&format!("knowledge/{signal}"), &[("tenant", &api.tenant)])) { @match row { Some(row) => (wording(&row.body)), None => (short_id(signal)) } }
             } } } }
         }))
         (section("Transcript", html! {
-            @if !steps.is_empty() { (outline_and_messages(visit, &steps)) }
+            @if !steps.is_empty() { nav.chips aria-label="Form of messages" { @for (value, name) in [("", "Rendered"), ("true", "Raw")] {
+                a href={ (visit.changed(&visit.path, &[("raw", value)])) "#transcript" } aria-current=[(raw == value).then_some("true")] { (name) }
+            } } }
+            @for entry in steps { article.card id=(entry.step.step_id) {
+                h3 { "Step " (entry.step.seq) ": " (entry.title) @if has_failed(entry) { " " (badge("failed")) } }
+                p.muted { (time(entry.step.at)) " · " (usage(entry)) }
+                @for each in &entry.parts { (part(each, !raw.is_empty())) }
+            } }
             @if let Some(reuse) = &task.reused { p { "The work was reused from " (job_link(reuse.job_id)) "." } }
             @else if steps.is_empty() { (empty("The task has recorded no model call or tool call.")) }
-            @if let Some(next) = next { a.button href=(visit.changed(&visit.path, &[("from", &next.to_string())])) { "Later steps" } }
+            @if let Some(next) = transcript.next {
+                a.button href=(visit.changed(&format!("jobs/{}/tasks/{}", job.job_id, task.task_id), &[("from", &next.to_string())])) { "Later steps" }
+            }
         }))
-        (rerun::forms(visit, job, Some(&task)).await)
-        @if task.status.is_terminal() && task.role.is_some() { (verdict::form(visit, job.job_id, Some(task.task_id))) }
-    })
+    }
 }
 
-fn outline_and_messages(visit: &Visit, steps: &[TranscriptStep]) -> Markup {
-    let has_failed = |entry: &TranscriptStep| {
-        matches!(entry.step.kind, StepKind::Tool { ok: false, .. })
-            || entry.parts.iter().any(|part| part.name.starts_with("failed try"))
-    };
-    let usage = |entry: &TranscriptStep| {
-        html! {
-            @if let Some(ms) = entry.duration_ms { (figures::time(ms)) }
-            @if matches!(entry.step.kind, StepKind::Model { .. }) { @if entry.duration_ms.is_some() { " · " } (cost(&entry.step.cost)) }
-        }
-    };
-    html! { div.steps {
-        nav.card aria-label="Steps" { @for entry in steps {
-            p.problem[has_failed(entry)] {
-                a href={ (visit.changed(&visit.path, &[])) "#" (entry.step.step_id) } { (entry.step.seq) ". " (entry.title) }
-                br; small.muted { (usage(entry)) }
-            }
-        } }
-        div { @for entry in steps { article.card id=(entry.step.step_id) {
-            h3 { "Step " (entry.step.seq) ": " (entry.title) @if has_failed(entry) { " " (badge("failed")) } }
-            p.muted { (time(entry.step.at)) " · " (usage(entry)) }
-            @for part in &entry.parts { details.part open[part.name != "system" && part.name != "assistant"] { summary { (part.name) } (text(&part.text)) } }
-        } } }
+/// Renders a part. Only roles and models write Markdown: the text of users and tools is shown as it is.
+fn part(part: &TranscriptPart, is_raw: bool) -> Markup {
+    let is_context = part.name == "system" || part.name == "assistant";
+    let is_rendered = !is_raw && (is_context || part.name.starts_with("response"));
+    html! { details.part open[!is_context] {
+        summary { (part.name) }
+        @if is_rendered { (markdown::render(&part.text)) } @else { (text(&part.text)) }
     } }
+}
+
+fn has_failed(entry: &TranscriptStep) -> bool {
+    matches!(entry.step.kind, StepKind::Tool { ok: false, .. })
+        || entry.parts.iter().any(|part| part.name.starts_with("failed try"))
+}
+
+fn usage(entry: &TranscriptStep) -> String {
+    let mut parts = Vec::from_iter(entry.duration_ms.map(figures::time));
+    if matches!(entry.step.kind, StepKind::Model { .. }) {
+        let cost = &entry.step.cost;
+        parts.extend([
+            Usd(cost.usd_micro).to_string(),
+            counted(cost.tokens_in + cost.tokens_out, "token"),
+        ]);
+    }
+    parts.join(" · ")
 }

@@ -8,6 +8,7 @@ use crate::fault::UserError;
 use crate::id::{JobId, SignalId, TenantId};
 use crate::knowledge::report::Reach;
 use crate::ports::clock::Timestamp;
+use crate::ports::store::DailySpending;
 
 /// The reports for one caller.
 pub trait Inspection: Send + Sync {
@@ -19,6 +20,37 @@ pub trait Inspection: Send + Sync {
 
     /// Returns the impact that revoking a signal would have. Changes nothing.
     fn reach(&self, signal: SignalId) -> BoxFuture<'_, Result<Reach, UserError>>;
+
+    /// Returns what the caller's stored jobs have spent on this many days, up to today.
+    fn spending(&self, _days: u16) -> BoxFuture<'_, Result<Spending, UserError>> {
+        Box::pin(async {
+            Err(UserError::new(
+                &crate::codes::REQUEST_INVALID,
+                "this server does not report spending",
+            ))
+        })
+    }
+}
+
+/// The spending of stored jobs. Unlike budgets, it leaves out removed jobs, calls in flight and the embeddings of lessons.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Spending {
+    /// The start of the first day, in UTC.
+    pub since: Timestamp,
+    /// One row for each day, model and bundle, oldest first.
+    pub rows: Vec<BundleSpending>,
+    /// Whether there are more jobs than the 200,000 that were read.
+    pub is_incomplete: bool,
+}
+
+/// The cost of one bundle's calls of one model on one day.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BundleSpending {
+    /// The bundle; empty for jobs without one.
+    pub bundle: String,
+    /// The cost.
+    #[serde(flatten)]
+    pub spent: DailySpending,
 }
 
 /// The current activity of a daemon or cluster.

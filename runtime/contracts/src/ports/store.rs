@@ -413,6 +413,48 @@ pub struct JobRow {
     /// The key of the conversation of which it is a turn, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub conversation: Option<String>,
+    /// The cost of its own calls by day and model, without those of child jobs. Absent in a cluster's rows from older versions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub spending: Vec<DailySpending>,
+}
+
+/// The cost of the calls of one model on one day.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DailySpending {
+    /// The start of the day, in UTC.
+    pub day: Timestamp,
+    /// The model; empty for tools, and for calls whose response was lost.
+    pub model: String,
+    /// Input and output tokens.
+    pub tokens: u64,
+    /// Millionths of a US dollar.
+    pub usd_micro: u64,
+}
+
+impl DailySpending {
+    /// Adds the cost of a step to a list. A lost step has no kind.
+    pub fn add_to(list: &mut Vec<Self>, at: Timestamp, kind: Option<&StepKind>, cost: Amount) {
+        let day = at.start_of_day();
+        let tokens = cost.tokens_in.saturating_add(cost.tokens_out);
+        let model = match kind {
+            Some(StepKind::Model { model, .. }) => model,
+            _ => "",
+        };
+        if let Some(known) = list
+            .iter_mut()
+            .rfind(|known| known.day == day && known.model == model)
+        {
+            known.tokens = known.tokens.saturating_add(tokens);
+            known.usd_micro = known.usd_micro.saturating_add(cost.usd_micro);
+        } else if tokens > 0 || cost.usd_micro > 0 {
+            list.push(Self {
+                day,
+                model: model.to_owned(),
+                tokens,
+                usd_micro: cost.usd_micro,
+            });
+        }
+    }
 }
 
 impl JobRow {

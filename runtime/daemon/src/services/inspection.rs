@@ -10,7 +10,9 @@ use anthill_contracts::job::event::Frame;
 use anthill_contracts::knowledge::report::Reach;
 use anthill_contracts::ports::colony::Answer;
 use anthill_contracts::ports::identity::Caller;
-use anthill_contracts::ports::inspection::{Activity, CitedSource, Inspection, JobLease, ProviderStatus};
+use anthill_contracts::ports::inspection::{
+    Activity, CitedSource, Inspection, JobLease, ProviderStatus, Spending,
+};
 use anthill_contracts::ports::sources::PLACE_BYTES_MAX;
 use anthill_knowledge::KnowledgeHandle;
 use anthill_models::Registry;
@@ -21,6 +23,8 @@ use super::gateway::GatewayService;
 use super::knowledge::KnowledgeService;
 use super::triggers::Schedules;
 use super::webhooks::Webhooks;
+
+mod spending;
 
 /// Bytes on each side of a quotation; a multiple of every encoding's unit.
 const CONTEXT_BYTES: u64 = 2048;
@@ -107,6 +111,13 @@ impl Inspection for Reports {
                 activity.webhooks = Some(inspector.webhooks.status().await?);
             }
             Ok(activity)
+        })
+    }
+
+    fn spending(&self, days: u16) -> Answer<'_, Spending> {
+        Box::pin(async move {
+            let Webhooks { store, clock, .. } = &self.0.webhooks;
+            Ok(spending::read(&**store, &self.1, clock.now(), days).await?)
         })
     }
 

@@ -15,6 +15,7 @@ use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::colony::Answer;
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::operations::{TenantReads, TenantRow};
+use anthill_contracts::ports::store::StoreError;
 use tokio::sync::watch;
 
 use super::cluster::Cluster;
@@ -63,7 +64,7 @@ impl TenantService {
         tenant: TenantId,
         activity: Activity,
         statement: &Statement,
-    ) -> Result<TenantRow, UserError> {
+    ) -> Result<TenantRow, StoreError> {
         let (bytes, bytes_max) = self.disk.usage(&tenant).await;
         Ok(TenantRow {
             queued_jobs: self.jobs.queued(&tenant).await? as u64,

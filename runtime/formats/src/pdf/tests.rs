@@ -10,6 +10,7 @@ use super::*;
 use crate::limits::{ANY_RATIO_BYTES_MAX, MIB};
 use crate::text::tests::read;
 
+mod fuzz;
 mod scale;
 
 const SCAN: &str = "q 595 0 0 842 0 0 cm /Scan Do Q";

@@ -137,15 +137,13 @@ async fn an_import_replaces_an_earlier_one_but_not_a_cluster(control: &PgControl
     assert!(matches!(refused, Err(StoreError::Invalid { .. })), "{refused:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn the_ids_of_settled_writes_do_not_pile_up() {
     let Some(server) = Postgres::start() else { return };
     let control = connect(&server.url()).await;
     for version in 0..=SETTLED_MAX as u64 {
         assert_eq!(control.swap(Submissions, row("one", version)).await, Ok(true));
     }
-    anthill_kit::wait::wait_for("the deletion", || {
-        let count = server.psql(&server.url(), "SELECT count(*) FROM anthill.control_writes");
-        (count.trim() == "1").then_some(())
-    });
+    let count = server.psql(&server.url(), "SELECT count(*) FROM anthill.control_writes");
+    assert_eq!(count.trim(), "1");
 }

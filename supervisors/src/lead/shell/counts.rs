@@ -45,6 +45,7 @@ pub(super) fn count(job: &JobState, events: &[JobEvent]) {
     }
     for event in events {
         count_call(job, event);
+        count_subtask(job, event);
     }
     count_spending(&spec.tenant, events);
     let results = superseded(job, events);
@@ -63,6 +64,26 @@ pub(crate) fn count_spending(tenant: &TenantId, events: &[JobEvent]) {
     let cost = costs.fold(Amount::ZERO, Amount::plus);
     if cost.usd_micro > 0 {
         metrics::spent(tenant, &cost);
+    }
+}
+
+fn count_subtask(job: &JobState, event: &JobEvent) {
+    let (task_id, name) = match event {
+        JobEvent::TaskStarted { task_id, .. } => (task_id, "started"),
+        JobEvent::TaskRetried {
+            task_id,
+            reason: Some(_),
+            ..
+        } => (task_id, "restarted"),
+        JobEvent::TaskSucceeded { task_id, .. } => (task_id, "succeeded"),
+        JobEvent::TaskFailed { task_id, .. } => (task_id, "failed"),
+        _ => return,
+    };
+    if job
+        .node_of(*task_id)
+        .is_some_and(|(_, node)| node.parent().is_some() && !node.is_relay())
+    {
+        metrics::subtask(name);
     }
 }
 

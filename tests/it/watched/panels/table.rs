@@ -47,6 +47,7 @@ pub(super) fn dashboards() -> [Dashboard; 7] {
             rows: vec![
                 ("Health", health()),
                 ("Work", work()),
+                ("Teams, conversations and the model endpoint", agents()),
                 ("Store", store()),
                 ("API", callers()),
             ],
@@ -577,9 +578,6 @@ fn work() -> Vec<Panel> {
         Panel::lines("Triggers", PerMinute)
             .about("Scheduled times and incoming webhooks. Rejected ones had an unknown name or a wrong signature.")
             .rate(&["outcome"], "anthill_daemon_trigger_events_total{instance}"),
-        Panel::lines("Conversations", PerMinute)
-            .about("Messages per minute that were accepted, and how their turns ended.")
-            .rate(&["outcome"], "anthill_daemon_conversation_messages_total{instance}"),
         Panel::lines("Rollouts", Count)
             .about("Active rollouts, and those that ended in the last hour. See `anthill explain AnthillRolloutRolledBack`.")
             .max(&[], "anthill_daemon_active_rollouts{instance}")
@@ -661,6 +659,20 @@ fn callers() -> Vec<Panel> {
         Panel::lines("Identity provider tokens", PerMinute)
             .about("By outcome: accepted, or the reason for rejection.")
             .rate(&["outcome"], "anthill_api_identity_tokens_total{instance}"),
+    ]
+}
+
+fn agents() -> Vec<Panel> {
+    vec![
+        Panel::lines("Subtasks of teams", PerMinute)
+            .about("Tasks that agents have delegated. A failed one need not fail its job; the console lists such jobs as with failures.")
+            .rate(&["event"], "anthill_supervisors_subtasks_total{instance}"),
+        Panel::lines("Conversations", PerMinute)
+            .about("Messages per minute that were accepted, and how their turns ended.")
+            .rate(&["outcome"], "anthill_daemon_conversation_messages_total{instance}"),
+        Panel::lines("Calls of the model endpoint", PerMinute)
+            .about("By status. The dashboard of providers has their response times, and the streams that failed after they had started.")
+            .rate(&["status"], "anthill_api_endpoint_calls_total{instance}"),
     ]
 }
 

@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use anthill_api::eval::{Expect, file_text};
+use anthill_contracts::job::spec::Quality;
 use serde_json::json;
 
 use super::*;
@@ -21,33 +23,16 @@ fn a_written_eval_reads_as_the_job_that_it_was_made_of() {
     let spec: JobSpec = serde_json::from_value(spec).expect("a job");
     let expect = Expect {
         score_min: Some(Quality(750)),
-        result: conditions(&json!({ "far": false }), true),
+        result: serde_json::from_value(json!([{ "at": "/far", "is": false }])).expect("conditions"),
         ..Expect::default()
     };
-    let text = text(&spec, &expect).expect("it can be written");
+    let text = file_text(&spec, &expect).expect("it can be written");
     let eval: Eval = toml::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"));
     assert_eq!(eval.job, EvalJob::Inline(Box::new(spec)));
     assert_eq!(eval.expect, expect);
     for usual in ["tenant", "workers_max", "optional", "rounds", "of = \"\""] {
         assert!(!text.contains(usual), "`{usual}` says nothing: {text}");
     }
-}
-
-#[test]
-fn what_models_have_said_is_expected_only_where_it_is_true_or_false() {
-    let result = json!({ "far": true, "days": 3, "title": "Rome", "a/b": null, "stops": ["Rome"] });
-    let named = |by_models| {
-        let conditions = conditions(&result, by_models);
-        let names = conditions.iter().map(ToString::to_string);
-        names.collect::<Vec<_>>()
-    };
-    assert_eq!(named(true), ["`/far` is true"]);
-    assert_eq!(
-        named(false),
-        ["`/days` is 3", "`/far` is true", "`/title` is `Rome`"]
-    );
-    let text = |length: usize| conditions(&"x".repeat(length).into(), false).len();
-    assert_eq!([text(TEXT_BYTES_MAX), text(TEXT_BYTES_MAX + 1)], [1, 0]);
 }
 
 #[test]

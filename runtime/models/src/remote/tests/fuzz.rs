@@ -4,6 +4,7 @@
 //! that is guided by coverage.
 
 use anthill_contracts::ports::model::StopReason;
+use anthill_kit::mutation::mutated;
 
 use super::super::failure::Failure;
 use super::super::protocol::{Answer, Assembly, Progress};
@@ -68,9 +69,17 @@ fn check<A: Assembly + Default>(bytes: &[u8]) {
 
 #[test]
 fn streams() {
+    let samples = [
+        include_str!("__fuzz__/streams/corpus/chat"),
+        include_str!("__fuzz__/streams/corpus/error"),
+        include_str!("__fuzz__/streams/corpus/messages"),
+        include_str!("__fuzz__/streams/corpus/responses"),
+    ];
     bolero::check!().for_each(|bytes: &[u8]| {
-        check::<openai::Stream>(bytes);
-        check::<anthropic::Stream>(bytes);
-        check::<responses::Stream>(bytes);
+        for bytes in [bytes, mutated(&samples, bytes).as_bytes()] {
+            check::<openai::Stream>(bytes);
+            check::<anthropic::Stream>(bytes);
+            check::<responses::Stream>(bytes);
+        }
     });
 }

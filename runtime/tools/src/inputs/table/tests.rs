@@ -2,6 +2,8 @@
 
 use super::*;
 
+mod fuzz;
+
 /// Returns the header and the rows with `|` between cells and `/` between rows, or the error.
 fn read(name: &str, bytes: impl Into<Vec<u8>>, wanted: &str) -> String {
     let request = TableRequest {

@@ -1,0 +1,304 @@
+//! The eval that a finished job gives: the job as it was submitted, and its outcome.
+//!
+//! The eval expects what a program can compare: how the job ended, how good its checks found the work, and those parts
+//! of the result that another run would repeat. The words of a model differ from run to run; those of programs do not,
+//! unless they were shown what other jobs have learned: an eval begins without that.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anthill_contracts::codes;
+use anthill_contracts::digest::Digest;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::JobId;
+use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::plan::{Condition, Constant, NodeKind, PlanNode};
+use anthill_contracts::job::spec::{JobSpec, Quality, WorkSpec};
+use anthill_contracts::job::workspace::WorkspaceSpec;
+use anthill_contracts::ports::colony::JobReads;
+use anthill_contracts::ports::store::{JobRow, JobStatus};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// Frames that are read at once.
+const PAGE_FRAMES: usize = 500;
+
+/// Most bytes of a text in a result that is expected word for word.
+const TEXT_BYTES_MAX: usize = 4096;
+
+/// Expected outcome of an eval's job.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Expect {
+    /// Expected final status of the job.
+    pub status: JobStatus,
+    /// Minimum score from the job's checks, from 0 to 1.
+    pub score_min: Option<Quality>,
+    /// Conditions that the result must meet, in the syntax of plan conditions: `{at = "/total", above = 0}`.
+    pub result: Vec<Condition>,
+}
+
+impl Default for Expect {
+    fn default() -> Self {
+        Self {
+            status: JobStatus::Succeeded,
+            score_min: None,
+            result: Vec::new(),
+        }
+    }
+}
+
+impl Expect {
+    /// Returns the reason why a run could not be held to it.
+    pub fn flaw(&self) -> Option<String> {
+        let flaw = |condition: &Condition| {
+            let at = condition.at.as_deref().unwrap_or_default();
+            if condition.comparisons() != 1 {
+                Some("specify exactly one of `is`, `not`, `above` and `below`")
+            } else if !condition.of.is_empty() {
+                Some("remove `of`: the condition applies to the job's result")
+            } else if !at.is_empty() && !at.starts_with('/') {
+                Some("`at`: expected a JSON pointer, which starts with `/`")
+            } else {
+                None
+            }
+        };
+        let mut flaws = (1..).zip(&self.result);
+        flaws.find_map(|(number, condition)| {
+            Some(format!(
+                "`expect.result`, condition {number}: {}",
+                flaw(condition)?
+            ))
+        })
+    }
+}
+
+/// A finished job, as far as its eval needs it.
+pub struct RecordedJob {
+    /// Its row.
+    pub row: JobRow,
+    /// The job as it was submitted.
+    pub spec: JobSpec,
+    /// The documents that its tasks were given, with the hashes that they had.
+    pub documents: BTreeMap<String, Digest>,
+    expect: Expect,
+}
+
+impl RecordedJob {
+    /// Reads a job. Fails if it can give no eval.
+    pub async fn read(jobs: &dyn JobReads, job_id: JobId) -> Result<Self, UserError> {
+        let row = jobs.show(job_id).await?.row;
+        if matches!(row.status, JobStatus::Running | JobStatus::Cancelled) {
+            let message = format!(
+                "{job_id} is {}: an eval can only be recorded from a job that ran to its end",
+                row.status
+            );
+            return Err(UserError::new(&codes::USAGE, message));
+        }
+        let told = told(jobs, job_id).await?;
+        let spec = told.spec.as_ref().ok_or_else(|| {
+            UserError::new(
+                &codes::DATA_CORRUPT,
+                format!("the journal of {job_id} does not start with the job's submission"),
+            )
+        })?;
+        if spec.rows.is_some() {
+            return Err(UserError::new(
+                &codes::USAGE,
+                "a job with `rows` cannot be recorded: score its table with `--expected` instead",
+            ));
+        }
+
+        let mut spec = JobSpec::clone(spec);
+        if std::mem::take(&mut spec.work.default_answer_limit) {
+            spec.work.omits_answer_limit = WorkSpec::default().omits_answer_limit;
+        }
+        let result = match row.output {
+            Some(digest) => value_of(jobs.body(job_id, digest).await?.bytes()),
+            None => Value::Null,
+        };
+        Ok(Self {
+            expect: expected(&spec, &row, &result, &told),
+            documents: told.read,
+            row,
+            spec,
+        })
+    }
+
+    /// Returns the text of the eval's file.
+    pub fn into_file(self) -> Result<String, UserError> {
+        let spec = JobSpec {
+            bundle: None,
+            submitter: None,
+            trace: None,
+            workspace: self.spec.workspace.map(|copy| WorkspaceSpec {
+                hidden: copy.hidden,
+                ..WorkspaceSpec::default()
+            }),
+            ..self.spec
+        };
+        file_text(&spec, &self.expect)
+    }
+
+    /// Returns that text if the eval needs no other file.
+    pub(crate) fn into_lone_file(self) -> Result<String, UserError> {
+        if !self.spec.inputs.is_empty() {
+            let message = format!(
+                "the eval needs the job's documents: run `anthill eval record {}` in its bundle",
+                self.row.job_id
+            );
+            return Err(UserError::new(&codes::USAGE, message));
+        }
+        self.into_file()
+    }
+}
+
+/// A job as its journal tells it.
+#[derive(Default)]
+struct Told {
+    spec: Option<Arc<JobSpec>>,
+    /// The documents that its tasks were given, with the hashes that they had.
+    read: BTreeMap<String, Digest>,
+    /// Whether an agent was shown anything that was learned.
+    was_shown: bool,
+}
+
+async fn told(jobs: &dyn JobReads, job_id: JobId) -> Result<Told, UserError> {
+    let mut told = Told::default();
+    let mut next = 1;
+    loop {
+        let frames = jobs.frames(job_id, next, PAGE_FRAMES).await?;
+        let Some(last) = frames.last() else {
+            return Ok(told);
+        };
+        next = last.seq + 1;
+        for event in frames.iter().flat_map(|frame| &frame.events) {
+            match event {
+                JobEvent::JobSubmitted { spec } => told.spec = Some(Arc::clone(spec)),
+                JobEvent::NodeExpanded { items, .. } | JobEvent::NodeGrown { items, .. } => {
+                    let documents = items.iter().filter_map(|item| item.document.as_ref());
+                    told.read
+                        .extend(documents.map(|slice| (slice.path.clone(), slice.digest)));
+                }
+                JobEvent::SignalExposed { receipt, .. } => {
+                    told.was_shown |= receipt.exposures.iter().any(|exposure| exposure.kept);
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+/// A result as conditions see it: data, or a text without the white space around it.
+pub fn value_of(body: &[u8]) -> Value {
+    // A text such as `12` is JSON too, and stays a text.
+    let begins_data = matches!(body.trim_ascii_start().first(), Some(b'{' | b'['));
+    let data = begins_data.then(|| serde_json::from_slice(body).ok()).flatten();
+    data.unwrap_or_else(|| Value::from(String::from_utf8_lossy(body).trim()))
+}
+
+/// What would hold again.
+fn expected(spec: &JobSpec, job: &JobRow, result: &Value, told: &Told) -> Expect {
+    // An eval knows nothing of what the job had learned from others, and may be worse without it.
+    let score = job.score.as_ref().filter(|_| !spec.knowledge.used);
+    let milli = score.map(|sums| {
+        (sums.with.sum_milli + sums.control.sum_milli + sums.unaided.sum_milli) / sums.tasks().max(1)
+    });
+    Expect {
+        status: job.status,
+        // Down to hundredths: the next run need not be as good to the last digit.
+        score_min: milli
+            .and_then(|milli| u16::try_from(milli / 10 * 10).ok())
+            .map(Quality),
+        result: conditions(result, job.spent.tokens_out > 0 || told.was_shown),
+    }
+}
+
+/// Conditions on the first level of a result. Where it varies from run to run, because models or lessons had a part in it, only on
+/// values that are true or false.
+fn conditions(result: &Value, varies: bool) -> Vec<Condition> {
+    let constant = |value: &Value| match value {
+        Value::Bool(truth) => Some(Constant::Truth(*truth)),
+        Value::Number(number) if !varies => Some(Constant::Number(number.clone())),
+        Value::String(text) if !varies && text.len() <= TEXT_BYTES_MAX => Some(Constant::Text(text.clone())),
+        _ => None,
+    };
+    let holds = |at: Option<String>, value: &Value| {
+        Some(Condition {
+            at,
+            is: Some(constant(value)?),
+            ..Condition::default()
+        })
+    };
+    match result {
+        Value::Object(fields) => {
+            let pointer = |name: &String| format!("/{}", name.replace('~', "~0").replace('/', "~1"));
+            fields
+                .iter()
+                .filter_map(|(name, value)| holds(Some(pointer(name)), value))
+                .collect()
+        }
+        value => holds(None, value).into_iter().collect(),
+    }
+}
+
+/// The text of the file, without keys that have their default value.
+pub fn file_text(spec: &JobSpec, expect: &Expect) -> Result<String, UserError> {
+    #[derive(Serialize)]
+    struct File {
+        job: toml::Value,
+        expect: toml::Value,
+    }
+    let written = || -> Result<String, toml::ser::Error> {
+        let nothing = serde_json::json!({ "name": "", "goal": "" });
+        let usual: JobSpec =
+            serde_json::from_value(nothing).expect("a job needs no more than a name and a goal");
+        let mut job = without(toml::Value::try_from(spec)?, &toml::Value::try_from(usual)?);
+        let mut node = toml::Table::try_from(PlanNode::new("", NodeKind::Join))?;
+        // Every node says what it does.
+        node.remove("kind");
+        each(
+            job.get_mut("plan").and_then(|plan| plan.get_mut("nodes")),
+            &node.into(),
+        );
+        let mut expect = toml::Value::try_from(expect)?;
+        let condition = toml::Value::try_from(Condition::default())?;
+        each(expect.get_mut("result"), &condition);
+        toml::to_string_pretty(&File { job, expect })
+    };
+    let text = written().map_err(|error| {
+        let message = format!("cannot serialize the job as TOML: {error}");
+        UserError::new(&codes::SPEC_VALUE, message)
+    })?;
+    Ok(format!(
+        "# Recorded from a job. `anthill eval run` checks the bundle against this outcome.\n\n{text}"
+    ))
+}
+
+/// Leaves the default values out of each element of a list.
+fn each(list: Option<&mut toml::Value>, usual: &toml::Value) {
+    for element in list.and_then(toml::Value::as_array_mut).into_iter().flatten() {
+        let whole = std::mem::replace(element, toml::Value::Boolean(false));
+        *element = without(whole, usual);
+    }
+}
+
+/// A table without the entries that the usual one has too.
+fn without(value: toml::Value, usual: &toml::Value) -> toml::Value {
+    let table = match value {
+        toml::Value::Table(table) => table,
+        other => return other,
+    };
+    let shorter = table
+        .into_iter()
+        .filter_map(|(name, value)| match usual.get(&name) {
+            None => Some((name, value)),
+            Some(usual) if *usual == value => None,
+            Some(usual) => Some((name, without(value, usual))),
+        });
+    toml::Value::Table(shorter.collect())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,90 @@
+//! Renders the Markdown of models' messages. HTML, links and images are shown as their source, so a message can neither hide
+//! text, load anything, nor disguise an address.
+
+use maud::{Markup, PreEscaped, Render as _, html};
+use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag};
+
+use crate::widgets::{TEXT_BYTES_MAX, text};
+
+/// Maximum depth of nested elements.
+const DEPTH_MAX: usize = 24;
+
+/// Renders a message. JSON, and what cannot be rendered whole, is shown as plain text.
+pub(crate) fn render(source: &str) -> Markup {
+    let is_prose = source.len() <= TEXT_BYTES_MAX && !source.trim_start().starts_with(['{', '[']);
+    match is_prose.then(|| elements(source)).flatten() {
+        Some(elements) => html! { div.markdown tabindex="0" { (PreEscaped(elements)) } },
+        None => text(source),
+    }
+}
+
+fn elements(source: &str) -> Option<String> {
+    let mut events = Parser::new_ext(source, Options::ENABLE_TABLES).into_offset_iter();
+    let mut out = String::new();
+    let mut open = Vec::new();
+    // The end of the source that has been shown. What the parser skips after it may only be punctuation.
+    let mut shown = 0;
+    let is_markup = |skipped: &str| !skipped.contains(char::is_alphanumeric);
+    while let Some((event, mut range)) = events.next() {
+        let own = &source[range.clone()];
+        match event {
+            Event::Start(tag @ (Tag::Link { .. } | Tag::Image { .. })) => {
+                own.render_to(&mut out);
+                events.find(|(event, at)| *event == Event::End(tag.to_end()) && *at == range);
+            }
+            Event::Start(tag) => {
+                let name = element(&tag, source[..range.start].ends_with(char::is_alphanumeric))?;
+                out.extend(["<", name]);
+                open.push(name);
+                let marker = match tag {
+                    Tag::Item => &own[..own.find(|c: char| !c.is_ascii_digit() && !c.is_whitespace())?],
+                    Tag::CodeBlock(CodeBlockKind::Fenced(_)) => {
+                        own.lines().next().filter(|fence| fence.len() < 20)?
+                    }
+                    _ => "",
+                };
+                if name == "li" && !marker.trim().is_empty() {
+                    out.extend([" value=\"", marker.trim(), "\""]);
+                }
+                out.push('>');
+                range.end = range.start + marker.len();
+            }
+            Event::End(_) => {
+                out.extend(["</", open.pop()?, ">"]);
+                continue;
+            }
+            Event::Code(code) => html! { code { (&*code) } }.render_to(&mut out),
+            Event::Text(words) => words.render_to(&mut out),
+            Event::SoftBreak | Event::HardBreak => out.push_str("<br>"),
+            Event::Rule => out.push_str("<hr>"),
+            _ => own.render_to(&mut out),
+        }
+        if open.len() > DEPTH_MAX || !is_markup(source.get(shown..range.start).unwrap_or_default()) {
+            return None;
+        }
+        shown = shown.max(range.end);
+    }
+    is_markup(&source[shown..]).then_some(out)
+}
+
+/// Returns the name of a tag's element. Emphasis within a word is more likely arithmetic, as in `2*3*4`.
+const fn element(tag: &Tag<'_>, is_in_word: bool) -> Option<&'static str> {
+    Some(match tag {
+        Tag::Paragraph => "p",
+        Tag::Heading { .. } => "h4",
+        Tag::BlockQuote(_) => "blockquote",
+        Tag::CodeBlock(_) | Tag::HtmlBlock => "pre",
+        Tag::List(Some(_)) => "ol",
+        Tag::List(None) => "ul",
+        Tag::Item => "li",
+        Tag::Table(_) => "table",
+        Tag::TableHead | Tag::TableRow => "tr",
+        Tag::TableCell => "td",
+        Tag::Emphasis if !is_in_word => "em",
+        Tag::Strong if !is_in_word => "strong",
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,145 @@
+//! Spending by day, model and bundle.
+#![expect(clippy::cast_precision_loss, reason = "the numbers are only drawn")]
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use anthill_contracts::job::budget::Usd;
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::inspection::{BundleSpending, Spending};
+use anthill_text::figures::{count, counted};
+use maud::{Markup, html};
+
+use crate::layout::View;
+use crate::visit::Visit;
+use crate::widgets::{empty, loaded, section, select, stats, table, tenant_field};
+
+const DAY_MS: u64 = 86_400_000;
+
+/// A sum of costs, ordered by its price.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct CostSum {
+    usd_micro: u64,
+    tokens: u64,
+}
+
+impl CostSum {
+    const fn plus(self, row: &BundleSpending) -> Self {
+        Self {
+            usd_micro: self.usd_micro.saturating_add(row.spent.usd_micro),
+            tokens: self.tokens.saturating_add(row.spent.tokens),
+        }
+    }
+
+    /// Returns its percentage of another sum: in dollars, or in tokens if nothing has a price.
+    fn percent_of(self, most: Self) -> f64 {
+        if most.usd_micro > 0 {
+            100.0 * self.usd_micro as f64 / most.usd_micro as f64
+        } else {
+            100.0 * self.tokens as f64 / most.tokens.max(1) as f64
+        }
+    }
+
+    /// Rounds amounts from a dollar on to cents.
+    const fn usd(self) -> Usd {
+        Usd(if self.usd_micro < 1_000_000 {
+            self.usd_micro
+        } else {
+            self.usd_micro.saturating_add(5000) / 10_000 * 10_000
+        })
+    }
+
+    fn in_words(self) -> String {
+        format!("{}, {}", self.usd(), counted(self.tokens, "token"))
+    }
+}
+
+pub(super) async fn page(visit: &Visit) -> View {
+    let days = match visit.query.get("days") {
+        "7" => 7,
+        "90" => 90,
+        _ => 30,
+    };
+    let spending = visit.api.get("spending", &[("days", &days.to_string())]).await;
+    let content = html! {
+        h1 { "Spending" }
+        form.filters action="spending" {
+            (select("Period", "days", &days.to_string(), [("7", "7 days"), ("30", "30 days"), ("90", "90 days")]))
+            (tenant_field(visit, "all").await)
+            button { "Show" }
+        }
+        (loaded(&spending, |spending| charts(visit, spending, days)))
+        p.muted {
+            "Days are in UTC. Removed jobs, calls in flight and the embeddings of lessons count only in the "
+            a href="fleet#tenants" { "tenants' totals" } "."
+        }
+    };
+    View::fixed("Spending", content)
+}
+
+fn charts(visit: &Visit, spending: &Spending, days: u64) -> Markup {
+    let is_chosen = |filter: &str, name: &str| ["", name].contains(&visit.query.get(filter));
+    let rows: Vec<_> = spending
+        .rows
+        .iter()
+        .filter(|row| is_chosen("model", &row.spent.model) && is_chosen("bundle", &row.bundle))
+        .collect();
+    let total = rows.iter().copied().fold(CostSum::default(), CostSum::plus);
+    html! {
+        @if spending.is_incomplete { p.banner { "These sums are too low: they cover only 200 000 of the stored jobs." } }
+        nav.chips aria-label="Filters" { @for filter in ["model", "bundle"] { @if !visit.query.get(filter).is_empty() {
+            a href=(visit.changed("spending", &[(filter, "")])) aria-current="true" title="Remove this filter" { (visit.query.get(filter)) " ×" }
+        } } }
+        @if rows.is_empty() { (empty("No job has called a model in this period.")) } @else {
+            (stats(&[("Cost", html! { (total.usd()) }), ("Tokens", html! { (count(total.tokens)) })]))
+            (section("By day", columns(&sums(&rows, |row| date(row.spent.day)), spending.since, days)))
+            (section("By model", bars(visit, "Model", sums(&rows, |row| row.spent.model.clone()), "Lost responses and tools")))
+            (section("By bundle", bars(visit, "Bundle", sums(&rows, |row| row.bundle.clone()), "None")))
+        }
+    }
+}
+
+fn sums(rows: &[&BundleSpending], name: fn(&BundleSpending) -> String) -> BTreeMap<String, CostSum> {
+    let mut sums = BTreeMap::<_, CostSum>::new();
+    for row in rows {
+        let sum = sums.entry(name(row)).or_default();
+        *sum = sum.plus(row);
+    }
+    sums
+}
+
+fn date(day: Timestamp) -> String {
+    day.to_string().chars().take(10).collect()
+}
+
+fn columns(sums: &BTreeMap<String, CostSum>, since: Timestamp, days: u64) -> Markup {
+    let most = sums.values().copied().max().unwrap_or_default();
+    let date_at = |index: u64| date(Timestamp(since.0 + index * DAY_MS));
+    let figures = html! { @for (day, sum) in sums.iter().rev() { tr { td { (day) } td.number { (sum.usd()) } td.number { (count(sum.tokens)) } } } };
+    html! {
+        figure.card {
+            figcaption.muted { "Highest: " (most.in_words()) }
+            svg.columns viewBox={ "0 0 " (days * 10) " 100" } preserveAspectRatio="none" role="img" aria-label="Spending by day; the figures are in the table below" {
+                @for index in 0..days { @if let Some(sum) = sums.get(&date_at(index)) {
+                    @let height = sum.percent_of(most).max(1.0);
+                    rect x=(index * 10 + 1) y=(100.0 - height) width="8" height=(height) { title { (date_at(index)) ": " (sum.in_words()) } }
+                } }
+            }
+            div.axis { span { (date_at(0)) } span { (date_at(days - 1)) } }
+        }
+        details { summary { "Figures" } (table(&["Day", "#Cost", "#Tokens"], figures, "")) }
+    }
+}
+
+/// Renders the sums from the highest on. Each name links to the page with that filter.
+fn bars(visit: &Visit, heading: &str, sums: BTreeMap<String, CostSum>, unnamed: &str) -> Markup {
+    let mut sums = Vec::from_iter(sums);
+    sums.sort_by_key(|(_, sum)| Reverse(*sum));
+    let rows = html! { @for (name, sum) in &sums { tr {
+        td.main { @if name.is_empty() { span.muted { (unnamed) } } @else { a href=(visit.changed("spending", &[(&heading.to_lowercase(), name)])) { (name) } } }
+        td.bar { svg.treated viewBox="0 0 100 10" preserveAspectRatio="none" aria-hidden="true" { rect width=(sum.percent_of(sums[0].1)) height="10" {} } }
+        td.number { (sum.usd()) }
+        td.number { (count(sum.tokens)) }
+    } } };
+    table(&[heading, "Share", "#Cost", "#Tokens"], rows, "")
+}

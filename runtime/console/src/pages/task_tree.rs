@@ -1,0 +1,88 @@
+//! The tree of a job's tasks by who delegated to whom, with the steps of the open task.
+
+use anthill_api::team::TeamMember;
+use anthill_contracts::id::TaskId;
+use anthill_contracts::job::budget::Usd;
+use anthill_contracts::job::task::TaskStatus;
+use anthill_contracts::ports::store::{JobRow, TaskRow};
+use anthill_text::figures::{self, counted};
+use anthill_text::line::shortened;
+use maud::{Markup, html};
+
+use super::overview::{link_in, state};
+
+/// Number of consecutive tasks of one plan node that are listed, and of those with a failure beyond them.
+const ITEMS_MAX: usize = 8;
+
+/// A job's tasks, one of which may be open.
+pub(super) struct TaskTree<'a> {
+    pub(super) job: &'a JobRow,
+    /// The open task, and the list items of its steps.
+    pub(super) open: Option<(TaskId, Markup)>,
+}
+
+impl TaskTree<'_> {
+    pub(super) fn render(&self, team: &[TeamMember]) -> Markup {
+        html! { nav.card aria-label="Tasks and steps" { ul.tree { (self.level(team)) } } }
+    }
+
+    /// Renders the members of one depth, each followed by those below it.
+    fn level(&self, team: &[TeamMember]) -> Markup {
+        let depth = team.first().map_or(0, |first| first.depth);
+        let branches: Vec<_> = team.chunk_by(|_, next| next.depth > depth).collect();
+        html! { @for items in branches.chunk_by(|one, next| one[0].task.node == next[0].task.node) {
+            @let listed = self.listed(items);
+            @for branch in &listed { li { (self.branch(&branch[0], &branch[1..])) } }
+            @if listed.len() < items.len() { li {
+                @let first = &items[0][0];
+                a href={ (crate::site::url(&format!("jobs/{}", first.job_id), &[("node", &first.task.node)])) "#timeline" } { "More of " (first.task.node) "…" }
+            } }
+        } }
+    }
+
+    fn listed<'b>(&self, items: &[&'b [TeamMember]]) -> Vec<&'b [TeamMember]> {
+        let mut listed = Vec::new();
+        for branch in items {
+            let has_failure = branch.iter().any(|member| self.failure(&member.task).is_some());
+            let most = if has_failure { 2 * ITEMS_MAX } else { ITEMS_MAX };
+            if listed.len() < most || branch.iter().any(|member| self.steps(&member.task).is_some()) {
+                listed.push(*branch);
+            }
+        }
+        listed
+    }
+
+    fn branch(&self, member: &TeamMember, below: &[TeamMember]) -> Markup {
+        let task = &member.task;
+        let steps = self.steps(task);
+        html! {
+            span aria-current=[steps.map(|_| "true")] { (link_in(member.job_id, task)) } " " (state(task))
+            @if task.attempt > 1 { " " span.badge.warn { (counted(u64::from(task.attempt - 1), "restart")) } }
+            small.muted {
+                @if let Some(role) = task.role.as_ref().filter(|role| **role != task.node) { (role) " · " }
+                @if let Some((start, end)) = task.started_at.zip(task.ended_at) { (figures::time(end.0.saturating_sub(start.0))) " · " }
+                (Usd(task.spent.usd_micro)) " · " (counted(task.spent.tokens_in + task.spent.tokens_out, "token"))
+                @if let Some(child) = &task.child { " · " a href={ "jobs/" (child.job_id) } { "child job" } }
+                @if let Some(node) = member.runs_on.as_ref().filter(|node| !node.is_empty()) { " on " (node) }
+            }
+            @if let Some(failure) = self.failure(task) { small.bad { (shortened(failure, 120)) } }
+            @if steps.is_some() || !below.is_empty() { ul { @if let Some(steps) = steps { (steps) } (self.level(below)) } }
+        }
+    }
+
+    fn steps(&self, task: &TaskRow) -> Option<&Markup> {
+        self.open
+            .as_ref()
+            .filter(|(task_id, _)| *task_id == task.task_id)
+            .map(|(_, steps)| steps)
+    }
+
+    /// Returns the error of a task, or of the first failed call of a tool.
+    fn failure<'b>(&'b self, task: &'b TaskRow) -> Option<&'b str> {
+        if task.status == TaskStatus::Failed {
+            return task.detail.as_deref();
+        }
+        let tools = &self.job.trouble.as_ref()?.tools;
+        Some(&tools.iter().find(|tool| tool.task_id == task.task_id)?.message)
+    }
+}
