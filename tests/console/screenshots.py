@@ -40,6 +40,10 @@ def populate(daemon: Daemon, receiver: Receiver) -> dict[str, str]:
     for job in ["learn/first.toml", "learn/second.toml", "brief/job.toml"]:
         daemon.run("run", str(ROOT / "examples" / job)).check_returncode()
     brief, learn, _ = (job["job_id"] for job in daemon.jobs())
+    folder = ROOT / "examples/team"
+    model = f"scripted/{folder}/script.toml"
+    daemon.run("run", str(folder), "--goal", "Go.", "--model", model).check_returncode()
+    team = daemon.jobs()[0]["job_id"]
     shared: dict[str, Any] = {"key": daemon.key()}
     refund = daemon.submit(CLERK, name="refund", goal="Handle ticket 1002.", **shared)
     daemon.submit(pay(order=1007, amount=12, note="lost"), name="payout", **shared)
@@ -55,6 +59,7 @@ def populate(daemon: Daemon, receiver: Receiver) -> dict[str, str]:
         "new": "jobs/new",
         "cancel": "jobs/cancel",
         "job": f"jobs/{brief}",
+        "team": f"jobs/{team}",
         "waiting": f"jobs/{refund}",
         "task": f"jobs/{brief}/tasks/{task}",
         "result": f"jobs/{brief}/result",

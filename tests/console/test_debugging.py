@@ -127,7 +127,7 @@ def test_messages_are_rendered_and_the_job_is_saved_as_an_eval(daemon, page):
     file = download.value
     text = file.path().read_text()
     daemon.write(f"desk/evals/{file.suggested_filename}", f"trouble = []\n{text}")
-    run = daemon.run("eval", "run", "desk", "--only", "broken")
+    run = daemon.run("eval", "run", "desk", "--config", "anthill.toml")
     assert run.returncode == 0, run.stdout + run.stderr
 
 

@@ -403,10 +403,9 @@ def test_a_team_is_drawn_as_a_tree(daemon, page):
     daemon.run("run", str(team), "--goal", "Go.", "--model", model).check_returncode()
     job = daemon.start().jobs()[0]["job_id"]
     sign_in(page, f"{daemon.url}/console/jobs/{job}", daemon.admin)
-    expect(page.locator(".tree > li > ul > li > strong")).to_have_text(
-        ["market", "operations"]
-    )
-    expect(page.locator(".tree ul ul strong")).to_have_text(["researcher"] * 4)
+    leads = page.locator(".tree > li > ul > li:not(.step)")
+    expect(leads.locator("> small")).to_contain_text(["market", "operations"])
+    expect(leads.locator("li > small")).to_contain_text(["researcher"] * 4)
     expect(page.get_by_role("link", name="child job")).to_have_count(2)
 
 

@@ -33,7 +33,7 @@ const SETTINGS: [[&str; 3]; 10] = [
 ];
 
 /// Fields of a request that label it or tune the provider's own bookkeeping.
-const HINTS: [&str; 12] = [
+const HINTS: [&str; 13] = [
     "cache_control",
     "client_metadata",
     "context_management",
@@ -41,6 +41,8 @@ const HINTS: [&str; 12] = [
     "prompt_cache_key",
     "prompt_cache_options",
     "prompt_cache_retention",
+    // It selects among earlier reasoning, which no other protocol is sent.
+    "reasoning.context",
     "reasoning.generate_summary",
     "reasoning.summary",
     "safety_identifier",

@@ -263,9 +263,9 @@ fn what_has_no_equivalent_is_refused_by_name_and_a_hint_is_named() {
         (Chat, audio, Messages, "`input_audio`"),
         (
             Responses,
-            json!({ "reasoning": { "context": "all_turns" } }),
+            json!({ "reasoning": { "x_new": "on" } }),
             Chat,
-            "`reasoning.context`",
+            "`reasoning.x_new`",
         ),
         (Responses, custom_tool(), Messages, "custom tool"),
     ] {
@@ -510,4 +510,16 @@ async fn a_silent_stream_is_kept_alive_and_a_retry_after_output_ends_it_with_an_
         rest.contains("AH0305") && !rest.contains("Goodbye") && !rest.contains("[DONE]"),
         "{rest}"
     );
+}
+
+#[test]
+fn the_reasoning_context_that_frameworks_send_by_default_is_a_hint() {
+    for provider in [Chat, Messages] {
+        let upstream = sent(
+            Responses,
+            provider,
+            r#"{"input":"Hi","reasoning":{"context":"all_turns"}}"#,
+        );
+        assert_eq!(upstream.expect("it is translated").ignored, ["reasoning.context"]);
+    }
 }

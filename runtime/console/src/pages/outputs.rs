@@ -8,7 +8,7 @@ use anthill_text::figures::{count, counted};
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::overview::task_link;
+use super::task_tree::task_link;
 use crate::site::url;
 use crate::visit::Visit;
 use crate::widgets::{badge, empty, loaded, section, short_id, table, text, time};

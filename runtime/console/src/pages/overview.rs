@@ -1,10 +1,8 @@
 //! The overview of a job: why it is not moving, its tasks and steps, its plan, its timeline and its supervision tree.
 
-use anthill_api::team::steps_of;
 use anthill_api::tree::{PAGE_TASKS, Tree};
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::plan::Plan;
-use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::job::trouble::Trouble;
 use anthill_contracts::job::why::Why;
 use anthill_contracts::ports::store::{JobRow, TaskRow};
@@ -12,9 +10,10 @@ use anthill_text::figures::{self, count, counted};
 use anthill_text::line::shortened;
 use maud::{Markup, html};
 
+use super::task_tree::{state, task_link};
 use super::{graph, rerun, transcript};
 use crate::visit::Visit;
-use crate::widgets::{badge, cost, empty, is_answerable, loaded, reasons, score, section, stats, table};
+use crate::widgets::{cost, empty, is_answerable, loaded, reasons, score, section, stats, table};
 
 /// Maximum number of agents that the supervision tree lists for one node.
 const AGENTS_MAX: usize = 5;
@@ -91,24 +90,6 @@ fn failures(job_id: JobId, trouble: &Trouble) -> Markup {
             p { a href=(task_page(tool.task_id)) { (counted(tool.failed_calls, "call")) " of " (tool.tool) } @if tool.failed_calls > 1 { ", the first" } ": " (tool.message) }
         }
     } }
-}
-
-pub(super) fn task_link(job: &JobRow, task: &TaskRow) -> Markup {
-    link_in(job.job_id, task)
-}
-
-pub(super) fn link_in(job_id: JobId, task: &TaskRow) -> Markup {
-    let (job_id, task_id) = steps_of(job_id, task);
-    html! { a href={ "jobs/" (job_id) "/tasks/" (task_id) } { (task.node) @if let Some(label) = &task.label { " · " (shortened(label, 60)) } } }
-}
-
-/// Renders a task's state. One that has started and is pending again waits for something.
-pub(super) fn state(task: &TaskRow) -> Markup {
-    badge(if task.status == TaskStatus::Pending && task.attempt > 0 {
-        "waiting"
-    } else {
-        task.status.as_str()
-    })
 }
 
 fn timeline(visit: &Visit, job: &JobRow, tree: &Tree) -> Markup {

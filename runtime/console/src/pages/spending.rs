@@ -93,8 +93,8 @@ fn charts(visit: &Visit, spending: &Spending, days: u64) -> Markup {
         @if rows.is_empty() { (empty("No job has called a model in this period.")) } @else {
             (stats(&[("Cost", html! { (total.usd()) }), ("Tokens", html! { (count(total.tokens)) })]))
             (section("By day", columns(&sums(&rows, |row| date(row.spent.day)), spending.since, days)))
-            (section("By model", bars(visit, "Model", sums(&rows, |row| row.spent.model.clone()), "Lost responses and tools")))
-            (section("By bundle", bars(visit, "Bundle", sums(&rows, |row| row.bundle.clone()), "None")))
+            (section("By model", bars(visit, "Model", sums(&rows, |row| row.spent.model.clone()), total, "Lost responses and tools")))
+            (section("By bundle", bars(visit, "Bundle", sums(&rows, |row| row.bundle.clone()), total, "None")))
         }
     }
 }
@@ -132,12 +132,18 @@ fn columns(sums: &BTreeMap<String, CostSum>, since: Timestamp, days: u64) -> Mar
 }
 
 /// Renders the sums from the highest on. Each name links to the page with that filter.
-fn bars(visit: &Visit, heading: &str, sums: BTreeMap<String, CostSum>, unnamed: &str) -> Markup {
+fn bars(
+    visit: &Visit,
+    heading: &str,
+    sums: BTreeMap<String, CostSum>,
+    total: CostSum,
+    unnamed: &str,
+) -> Markup {
     let mut sums = Vec::from_iter(sums);
     sums.sort_by_key(|(_, sum)| Reverse(*sum));
     let rows = html! { @for (name, sum) in &sums { tr {
         td.main { @if name.is_empty() { span.muted { (unnamed) } } @else { a href=(visit.changed("spending", &[(&heading.to_lowercase(), name)])) { (name) } } }
-        td.bar { svg.treated viewBox="0 0 100 10" preserveAspectRatio="none" aria-hidden="true" { rect width=(sum.percent_of(sums[0].1)) height="10" {} } }
+        td.bar { svg.treated viewBox="0 0 100 10" preserveAspectRatio="none" aria-hidden="true" { rect width=(sum.percent_of(total)) height="10" {} } }
         td.number { (sum.usd()) }
         td.number { (count(sum.tokens)) }
     } } };

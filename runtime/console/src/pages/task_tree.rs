@@ -1,7 +1,7 @@
 //! The tree of a job's tasks by who delegated to whom, with the steps of the open task.
 
-use anthill_api::team::TeamMember;
-use anthill_contracts::id::TaskId;
+use anthill_api::team::{TeamMember, steps_of};
+use anthill_contracts::id::{JobId, TaskId};
 use anthill_contracts::job::budget::Usd;
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::ports::store::{JobRow, TaskRow};
@@ -9,7 +9,8 @@ use anthill_text::figures::{self, counted};
 use anthill_text::line::shortened;
 use maud::{Markup, html};
 
-use super::overview::{link_in, state};
+use crate::site::url;
+use crate::widgets::badge;
 
 /// Number of consecutive tasks of one plan node that are listed, and of those with a failure beyond them.
 const ITEMS_MAX: usize = 8;
@@ -35,7 +36,7 @@ impl TaskTree<'_> {
             @for branch in &listed { li { (self.branch(&branch[0], &branch[1..])) } }
             @if listed.len() < items.len() { li {
                 @let first = &items[0][0];
-                a href={ (crate::site::url(&format!("jobs/{}", first.job_id), &[("node", &first.task.node)])) "#timeline" } { "More of " (first.task.node) "…" }
+                a href={ (url(&format!("jobs/{}", first.job_id), &[("node", &first.task.node)])) "#timeline" } { "More of " (first.task.node) "…" }
             } }
         } }
     }
@@ -85,4 +86,22 @@ impl TaskTree<'_> {
         let tools = &self.job.trouble.as_ref()?.tools;
         Some(&tools.iter().find(|tool| tool.task_id == task.task_id)?.message)
     }
+}
+
+pub(super) fn task_link(job: &JobRow, task: &TaskRow) -> Markup {
+    link_in(job.job_id, task)
+}
+
+fn link_in(job_id: JobId, task: &TaskRow) -> Markup {
+    let (job_id, task_id) = steps_of(job_id, task);
+    html! { a href={ "jobs/" (job_id) "/tasks/" (task_id) } { (task.node) @if let Some(label) = &task.label { " · " (shortened(label, 60)) } } }
+}
+
+/// Renders a task's state. One that has started and is pending again waits for something.
+pub(super) fn state(task: &TaskRow) -> Markup {
+    badge(if task.status == TaskStatus::Pending && task.attempt > 0 {
+        "waiting"
+    } else {
+        task.status.as_str()
+    })
 }

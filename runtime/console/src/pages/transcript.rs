@@ -12,8 +12,7 @@ use anthill_text::figures::{self, counted};
 use maud::{Markup, html};
 
 use super::knowledge::wording;
-use super::overview::task_link;
-use super::task_tree::TaskTree;
+use super::task_tree::{TaskTree, task_link};
 use super::{rerun, verdict};
 use crate::markdown;
 use crate::site::url;
