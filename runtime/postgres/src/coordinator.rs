@@ -1,4 +1,4 @@
-//! Node leases, job owners and commands. The functions that these statements call are in `schema/ownership.sql`.
+//! Node leases, job owners and commands. The functions that these statements call are in `schema/`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,21 +20,6 @@ use crate::parameter::Parameter;
 mod rows;
 
 use rows::{assignment, bytes, card_text, resources};
-
-/// A renewal that waited for the node's expiry updates nothing, while the snapshot still holds the row. So the renewing node's own
-/// row comes from the update alone.
-const POLL: &str = "
-    WITH renewed AS (
-        UPDATE anthill.nodes SET renewals = renewals + 1, applied = $2, jobs = $3
-        WHERE node_id = $1 AND $2 IS NOT NULL AND anthill.limit_lock_waits('1s') RETURNING *
-    ), live AS (
-        SELECT * FROM renewed UNION ALL SELECT * FROM anthill.nodes WHERE node_id <> $1 OR $2 IS NULL
-    )
-    SELECT 'node' AS kind, node_id AS key, ARRAY[rank, renewals, applied, jobs, card_version] AS numbers FROM live
-    UNION ALL SELECT 'version', convert_to(space, 'UTF8'), ARRAY[version] FROM anthill.versions
-    UNION ALL SELECT 'command', id, ARRAY[position] FROM anthill.commands WHERE recipient = $1 AND reply IS NULL
-    UNION ALL (SELECT 'wake', '', ARRAY[wake_at] FROM anthill.jobs WHERE wake_at IS NOT NULL ORDER BY wake_at LIMIT 1)
-    ORDER BY numbers";
 
 /// Rows of other owners are locked too, so that a repeat waits for the replica like the first attempt. The row of a rejected
 /// submission, which has no journal, is deleted.
@@ -139,7 +124,10 @@ impl Coordinator for PgCoordinator {
             let mut connection = self.polling.connection().await?;
             rows::polled(
                 &connection
-                    .query(POLL, &[&bytes(poll.node_id), &applied, &jobs])
+                    .query(
+                        "SELECT * FROM anthill.poll($1, $2, $3)",
+                        &[&bytes(poll.node_id), &applied, &jobs],
+                    )
                     .await?,
             )
         })

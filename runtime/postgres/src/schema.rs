@@ -12,7 +12,7 @@ use crate::url::DatabaseUrl;
 
 /// The scripts that lead to each version of the schema. A released version is never edited. Older nodes may still be
 /// running when a script does, and may return after it, so it may only add to the schema.
-const MIGRATIONS: [&[&str]; 5] = [
+const MIGRATIONS: [&[&str]; 6] = [
     &[
         "CREATE TABLE anthill.formats (name text PRIMARY KEY, number integer NOT NULL);",
         include_str!("schema/ownership.sql"),
@@ -30,6 +30,7 @@ const MIGRATIONS: [&[&str]; 5] = [
     ],
     &[include_str!("schema/children.sql")],
     &[include_str!("schema/queue.sql")],
+    &[include_str!("schema/poll.sql")],
 ];
 
 /// The name of the schema's version among the formats.

@@ -50,3 +50,25 @@ async fn a_format_is_adopted_only_when_every_live_node_reads_it() {
     let rejected = Database::connect(&url).await.err().expect("it is rejected");
     assert!(rejected.to_string().contains("ALTER ROLE"), "{rejected}");
 }
+
+#[tokio::test]
+async fn a_poll_does_not_read_the_pages_that_old_renewals_have_left() {
+    let Some(server) = Postgres::start() else { return };
+    let text = server.url();
+    Database::connect(&DatabaseUrl::parse(&text).expect("it parses"))
+        .await
+        .expect("it connects");
+    let sql = |statement: &str| server.psql(&text, statement);
+    sql("SELECT anthill.join_node('one', repeat('x', 500))");
+    // Within one transaction no version of the row can be removed, as during a dump.
+    sql("SELECT count(*) FROM generate_series(1, 1000) n, anthill.poll('one', n, 0)");
+    sql("VACUUM ANALYZE anthill.nodes");
+    assert_eq!(
+        sql("SELECT relpages > 50 FROM pg_class WHERE relname = 'nodes'").trim(),
+        "t"
+    );
+    let pages = sql(
+        "SELECT pg_stat_get_xact_blocks_fetched('anthill.nodes'::regclass) FROM anthill.poll('one', NULL, NULL) LIMIT 1",
+    );
+    assert_eq!(pages.trim(), "1");
+}
