@@ -126,6 +126,7 @@ def test_messages_are_rendered_and_the_job_is_saved_as_an_eval(daemon, page):
         page.get_by_role("link", name="Download the eval").click()
     file = download.value
     text = file.path().read_text()
+    assert "7 & 8" not in text
     daemon.write(f"desk/evals/{file.suggested_filename}", f"trouble = []\n{text}")
     run = daemon.run("eval", "run", "desk", "--config", "anthill.toml")
     assert run.returncode == 0, run.stdout + run.stderr

@@ -14,6 +14,7 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::{Condition, Constant, NodeKind, PlanNode};
 use anthill_contracts::job::spec::{JobSpec, Quality, WorkSpec};
+use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::job::workspace::WorkspaceSpec;
 use anthill_contracts::ports::colony::JobReads;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
@@ -86,10 +87,21 @@ pub struct RecordedJob {
 }
 
 impl RecordedJob {
+    /// Whether a job has an outcome that its bundle could repeat.
+    pub fn has_outcome(job: &JobRow) -> bool {
+        let is_stopped = matches!(job.reason, Some(ReasonCode::Interrupted | ReasonCode::Held));
+        !is_stopped && !matches!(job.status, JobStatus::Running | JobStatus::Cancelled)
+    }
+
     /// Reads a job. Fails if it can give no eval.
     pub async fn read(jobs: &dyn JobReads, job_id: JobId) -> Result<Self, UserError> {
         let row = jobs.show(job_id).await?.row;
-        if matches!(row.status, JobStatus::Running | JobStatus::Cancelled) {
+        if job_id.is_call() || job_id.is_child() {
+            let message =
+                format!("{job_id} is a plain call or a child job: choose a job from `anthill job list`");
+            return Err(UserError::new(&codes::USAGE, message));
+        }
+        if !Self::has_outcome(&row) {
             let message = format!(
                 "{job_id} is {}: an eval can only be recorded from a job that ran to its end",
                 row.status
@@ -132,6 +144,8 @@ impl RecordedJob {
             bundle: None,
             submitter: None,
             trace: None,
+            user: None,
+            labels: BTreeMap::new(),
             workspace: self.spec.workspace.map(|copy| WorkspaceSpec {
                 hidden: copy.hidden,
                 ..WorkspaceSpec::default()

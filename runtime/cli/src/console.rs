@@ -205,10 +205,23 @@ fn with_one_remedy<'a>(code: &Code, message: &'a str, remedy: &str) -> (&'a str,
     let mut advised = clauses.filter(|(problem, rest)| {
         problem.matches('`').count() % 2 == 0 && ADVICE.iter().any(|word| rest.starts_with(word))
     });
-    // A paused job must be resumed, whatever else is done. Several pieces of advice belong to several problems.
-    if let Some((problem, advice)) = advised
-        .next()
-        .filter(|_| !remedy.contains("job resume") && advised.next().is_none())
+    // Other codes quote programs, servers or providers, whose words are no advice of ours.
+    let is_own = [
+        &codes::SPEC_VALUE,
+        &codes::USAGE,
+        &codes::CONFIG_INVALID,
+        &codes::REQUEST_INVALID,
+        &codes::NODE_DIRECTORY,
+        &codes::DATABASE_UNAVAILABLE,
+        &codes::DATABASE_UNUSABLE,
+    ]
+    .contains(&code);
+    // The name of a key alone states no problem, and several pieces of advice belong to several problems.
+    if let Some((problem, advice)) = advised.next()
+        && is_own
+        && problem.split(' ').count() > 3
+        && !problem.ends_with("was not loaded")
+        && advised.next().is_none()
     {
         return (problem, advice.to_owned());
     }
@@ -241,3 +254,6 @@ pub fn report(code: &Code, [message, remedy]: &[String; 2], json: bool) {
     // Where the error stream is closed there is no reader left to tell; the exit code still speaks.
     let _ = writeln!(io::stderr().lock(), "{line}");
 }
+
+#[cfg(test)]
+mod tests;

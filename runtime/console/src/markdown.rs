@@ -22,9 +22,14 @@ fn elements(source: &str) -> Option<String> {
     let mut events = Parser::new_ext(source, Options::ENABLE_TABLES).into_offset_iter();
     let mut out = String::new();
     let mut open = Vec::new();
-    // The end of the source that has been shown. What the parser skips after it may only be punctuation.
+    // The end of the source that has been shown. What the parser skips after it may only be markup that has no other
+    // usual meaning, unlike `\`, `_`, `+` and `>`.
     let mut shown = 0;
-    let is_markup = |skipped: &str| !skipped.contains(char::is_alphanumeric);
+    let is_markup = |skipped: &str| {
+        skipped
+            .chars()
+            .all(|c| c.is_whitespace() || "#*-=`~|:.)".contains(c))
+    };
     while let Some((event, mut range)) = events.next() {
         let own = &source[range.clone()];
         match event {
@@ -33,14 +38,18 @@ fn elements(source: &str) -> Option<String> {
                 events.find(|(event, at)| *event == Event::End(tag.to_end()) && *at == range);
             }
             Event::Start(tag) => {
-                let name = element(&tag, source[..range.start].ends_with(char::is_alphanumeric))?;
+                let name = element(
+                    &tag,
+                    source[..range.start].ends_with(|c: char| !c.is_whitespace() && !"*|".contains(c)),
+                )?;
                 out.extend(["<", name]);
                 open.push(name);
                 let marker = match tag {
                     Tag::Item => &own[..own.find(|c: char| !c.is_ascii_digit() && !c.is_whitespace())?],
-                    Tag::CodeBlock(CodeBlockKind::Fenced(_)) => {
-                        own.lines().next().filter(|fence| fence.len() < 20)?
-                    }
+                    Tag::CodeBlock(CodeBlockKind::Fenced(_)) => own
+                        .lines()
+                        .next()
+                        .filter(|fence| fence.len() < 20 && !fence.trim().contains(' '))?,
                     _ => "",
                 };
                 if name == "li" && !marker.trim().is_empty() {
@@ -72,7 +81,6 @@ const fn element(tag: &Tag<'_>, is_in_word: bool) -> Option<&'static str> {
     Some(match tag {
         Tag::Paragraph => "p",
         Tag::Heading { .. } => "h4",
-        Tag::BlockQuote(_) => "blockquote",
         Tag::CodeBlock(_) | Tag::HtmlBlock => "pre",
         Tag::List(Some(_)) => "ol",
         Tag::List(None) => "ul",

@@ -217,7 +217,7 @@ impl JobFold {
             user: spec.end_user().cloned(),
             labels: spec.labels.clone(),
             conversation: spec.conversation.as_ref().map(|context| context.key.clone()),
-            spending: self.spending.clone(),
+            spending: Some(self.spending.clone()),
         })
     }
 

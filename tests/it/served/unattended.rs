@@ -249,6 +249,22 @@ fn a_job_runs_on_a_node_that_has_its_secret() {
     wait_for("the request", || {
         world.askers().contains(&"two".to_owned()).then_some(())
     });
+    let mut agent = job("turn", "slow");
+    agent.as_object_mut().expect("an object").remove("tenant");
+    let message = json!({ "text": "Goal-turn.", "settings": { "job": agent } });
+    let sent = cluster[1].admin(("POST", "/v1/conversations/c/messages"), Some(&message));
+    assert_eq!(sent.status, 200, "{}", sent.text());
+    wait_for("the turn", || {
+        world.askers().contains(&"turn".to_owned()).then_some(())
+    });
+    let wait_for_entry = |node: &Served, text| {
+        wait_for(text, || {
+            node.admin(("GET", "/v1/conversations/c/entries"), None)
+                .text()
+                .contains(text)
+                .then_some(())
+        });
+    };
     cluster[1].kill();
     let missing = "no node that accepts jobs has `secret:env:DESK_TOKEN`";
     wait_for("the reason", || {
@@ -257,11 +273,13 @@ fn a_job_runs_on_a_node_that_has_its_secret() {
     assert!(try_submit(&cluster[0], "three").text().contains(missing));
     world.wait_for_message("all", "`two` of `web` is held until an operator acts");
     assert!(why(&cluster[0], &job_id).contains(missing));
+    wait_for_entry(&cluster[0], "no node has the resources");
     world.open();
     cluster[1].restart();
     cluster[0].wait_until(&job_id, "succeeded");
     world.wait_for_message("all", "`two` of `web` has ended");
-    assert_eq!(world.messages("all").len(), 3, "{:?}", world.messages("all"));
+    assert_eq!(world.messages("all").concat().matches("`two`").count(), 2);
+    wait_for_entry(&cluster[0], "Done.");
 }
 
 #[test]
@@ -277,6 +295,13 @@ fn held_jobs_and_jobs_that_cannot_run_are_announced_once() {
     served.place.run(["pause", "tenant:web"]).ok();
     let held = submit(&served, "held", "quick");
     world.wait_for_message("all", "`held` of `web` is held until `anthill resume tenant:web`");
+    assert_eq!(
+        served
+            .admin(("GET", &format!("/v1/jobs/{held}/eval")), None)
+            .status,
+        400,
+        "it has no outcome"
+    );
     let before = served.job(&held)["seq"].as_u64();
     served.admin(("POST", &format!("/v1/jobs/{held}/resume")), Some(&json!({})));
     wait_for("the second pause", || {
@@ -345,4 +370,24 @@ fn a_sender_that_has_missed_a_part_of_the_scan_catches_up() {
     for name in ["`second`", "`third`", "`fourth`"] {
         world.wait_for_message("late", name);
     }
+}
+
+#[test]
+fn a_job_that_waits_for_a_busy_node_lacks_nothing() {
+    let Some(postgres) = Postgres::start() else { return };
+    let world = World::start();
+    let mut cluster = Cluster::start(&postgres.url(), 0, "");
+    let priced = world.config(QUEUE);
+    cluster.add(place(), &priced.replace("\"fake/", "\"other/"));
+    cluster.add(place(), &priced);
+    let mut spec = job("one", "slow");
+    spec["budget"] = json!({ "usd": 5 });
+    let [_, queued] = [(); 2].map(|()| cluster[1].submit(&cluster[1].admin_key, &spec));
+    wait_for("the reason", || {
+        why(&cluster[0], &queued)
+            .contains("queued for a job slot")
+            .then_some(())
+    });
+    world.open();
+    cluster[0].wait_until(&queued, "succeeded");
 }

@@ -64,6 +64,6 @@ pub fn job_row() -> JobRow {
         user: None,
         labels: std::collections::BTreeMap::new(),
         conversation: None,
-        spending: Vec::new(),
+        spending: None,
     }
 }

@@ -39,7 +39,14 @@ fn a_message_that_would_lose_text_is_shown_as_it_is() {
         "```an instruction in place of a language\nx\n```",
         "2*3*4",
         r#"{"a": "*b*"}"#,
-        &">".repeat(1000),
+        "__init__.py",
+        r"^\d+\.\d+$",
+        "- 5 EUR\n+ 7 EUR",
+        "(a+b)*(c+d)*(e)",
+        "> 100",
+        "| a |\n|---|\n| 1 | ❌ |",
+        "```DO NOT PAY\nx\n```",
+        &format!("{}a", "- ".repeat(100)),
     ] {
         assert_eq!(render(source).0, text(source).0);
     }

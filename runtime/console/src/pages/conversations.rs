@@ -142,7 +142,7 @@ fn entry(entry: &ConversationEntry) -> Markup {
         }
         ConversationEvent::Reply { to, end } if !end.steered.contains(to) => {
             let body = html! {
-                @if !end.shown().is_empty() { (crate::markdown::render(&end.shown())) }
+                @if !end.shown().is_empty() { (text(&end.shown())) }
                 @for call in &end.calls {
                     details.part { summary { (call.tool) " " (badge(call.state.as_str())) } (text(&format!("{}\n{}", call.arguments, call.result))) }
                 }

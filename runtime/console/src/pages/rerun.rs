@@ -1,5 +1,6 @@
 //! The forms that redo a task, fork a job and save it as an eval.
 
+use anthill_api::eval::RecordedJob;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::ports::identity::{Caller, Role};
@@ -53,7 +54,7 @@ pub(super) async fn forms(visit: &Visit, job: &JobRow, task: Option<&TaskRow>) -
                 }
                 button.primary { "Start the fork" }
             })) } }
-            @if job.status != JobStatus::Cancelled && job.conversation.is_none() { (eval(visit, job).await) }
+            @if RecordedJob::has_outcome(job) && job.conversation.is_none() { (eval(visit, job).await) }
         } } },
     )
 }

@@ -86,7 +86,7 @@ fn charts(visit: &Visit, spending: &Spending, days: u64) -> Markup {
         .collect();
     let total = rows.iter().copied().fold(CostSum::default(), CostSum::plus);
     html! {
-        @if spending.is_incomplete { p.banner { "These sums are too low: they cover only 200 000 of the stored jobs." } }
+        @if spending.is_incomplete { p.banner { "These sums are too low: there are more jobs than this page can read." } }
         nav.chips aria-label="Filters" { @for filter in ["model", "bundle"] { @if !visit.query.get(filter).is_empty() {
             a href=(visit.changed("spending", &[(filter, "")])) aria-current="true" title="Remove this filter" { (visit.query.get(filter)) " ×" }
         } } }

@@ -24,7 +24,10 @@ pub(super) struct TaskTree<'a> {
 
 impl TaskTree<'_> {
     pub(super) fn render(&self, team: &[TeamMember]) -> Markup {
-        html! { nav.card aria-label="Tasks and steps" { ul.tree { (self.level(team)) } } }
+        html! { nav.card aria-label="Tasks and steps" {
+            ul.tree { (self.level(team)) }
+            @if self.job.tasks > team.len() as u64 { p.muted { "The " a href={ "jobs/" (self.job.job_id) "#timeline" } { "timeline" } " and the child jobs have further tasks." } }
+        } }
     }
 
     /// Renders the members of one depth, each followed by those below it.

@@ -39,7 +39,7 @@ pub struct Spending {
     pub since: Timestamp,
     /// One row for each day, model and bundle, oldest first.
     pub rows: Vec<BundleSpending>,
-    /// Whether there are more jobs than the 200,000 that were read.
+    /// Whether jobs were left out: those beyond 200,000, or beyond 2,000 that an older version ran in a cluster.
     pub is_incomplete: bool,
 }
 

@@ -414,8 +414,8 @@ pub struct JobRow {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub conversation: Option<String>,
     /// The cost of its own calls by day and model, without those of child jobs. Absent in a cluster's rows from older versions.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub spending: Vec<DailySpending>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spending: Option<Vec<DailySpending>>,
 }
 
 /// The cost of the calls of one model on one day.

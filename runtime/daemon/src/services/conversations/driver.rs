@@ -22,6 +22,7 @@ use super::notes::Notes;
 use super::outcome::{failure, is_passing};
 use super::{ConversationService, TICK, WAKES};
 use crate::bundles::SUMMARY;
+use crate::services::jobs::STRANDED;
 use crate::services::keys;
 
 /// These rejections follow the search for the idempotency key, so the turn has no job.
@@ -249,12 +250,13 @@ impl ConversationService {
         Ok(
             match row
                 .reason
-                .filter(|_| row.status == JobStatus::Paused && !job.is_led)
+                .filter(|_| row.status == JobStatus::Paused && (!job.is_led || detail == STRANDED))
             {
                 None if turn.pause > Some(0) && turn.pause < Some(row.seq) => {
                     Step::Append(ConversationEvent::Resumed, Attachment::None)
                 }
-                None | Some(ReasonCode::Interrupted) => Step::Follow(job_id, row.seq),
+                None => Step::Follow(job_id, row.seq),
+                Some(ReasonCode::Interrupted) if detail != STRANDED => Step::Follow(job_id, row.seq),
                 // Nobody is expected to resume these, and they would block the mailbox.
                 Some(reason) if reason.ends_partial() || matches!(reason, ReasonCode::BudgetExhausted(_)) => {
                     Step::Append(

@@ -2,17 +2,22 @@
 
 use std::collections::BTreeMap;
 
+use anthill_contracts::id::JobId;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::inspection::{BundleSpending, Spending};
 use anthill_contracts::ports::store::{DailySpending, JobFilter, StoreError};
 use anthill_store::Engine;
+use anthill_store::fold::{Delta, JobFold};
 
 /// Number of jobs that are in memory at once.
 const PAGE_JOBS: usize = 2000;
 
 /// Maximum number of jobs that are read.
 const JOBS_MAX: usize = 200_000;
+
+/// Maximum number of journals that are read because an older version wrote their rows.
+const OLD_ROWS_MAX: usize = 2000;
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -31,21 +36,27 @@ pub(super) async fn read(
     };
     let mut sums = BTreeMap::<_, (u64, u64)>::new();
     let mut count = 0;
+    let mut old_rows = 0;
     let is_incomplete = loop {
         let jobs = store.jobs(filter.clone()).await?;
         if jobs.is_empty() || count >= JOBS_MAX {
-            break !jobs.is_empty();
+            break !jobs.is_empty() || old_rows > OLD_ROWS_MAX;
         }
         count += jobs.len();
         filter.before = jobs.last().map(|job| job.job_id);
         for mut job in jobs.into_iter().filter(|job| job.updated_at >= since) {
-            // An older version has written the row.
-            if job.spending.is_empty() && !job.spent.of_models().is_zero() {
-                for step in store.steps(job.job_id).await? {
-                    DailySpending::add_to(&mut job.spending, step.at, Some(&step.kind), step.cost);
+            if job.spending.is_none() && !job.spent.of_models().is_zero() {
+                old_rows += 1;
+                if old_rows <= OLD_ROWS_MAX {
+                    job.spending = from_journal(store, job.job_id).await?;
                 }
             }
-            for spent in job.spending.into_iter().filter(|spent| spent.day >= since) {
+            for spent in job
+                .spending
+                .into_iter()
+                .flatten()
+                .filter(|spent| spent.day >= since)
+            {
                 let (tokens, usd_micro) = sums
                     .entry((spent.day, spent.model, job.bundle.clone()))
                     .or_default();
@@ -70,4 +81,17 @@ pub(super) async fn read(
         rows: rows.collect(),
         is_incomplete,
     })
+}
+
+async fn from_journal(store: &dyn Engine, job_id: JobId) -> Result<Option<Vec<DailySpending>>, StoreError> {
+    let mut fold = JobFold::new(job_id);
+    loop {
+        let frames = store.frames(job_id, fold.seq() + 1, 512).await?;
+        if frames.is_empty() {
+            return Ok(fold.job().and_then(|job| job.spending));
+        }
+        for frame in frames {
+            fold.apply(frame, &mut Delta::default());
+        }
+    }
 }

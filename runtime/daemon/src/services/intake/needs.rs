@@ -10,7 +10,7 @@
 //!
 //! A journaled job needs no bundle, because the store has its roles and their files.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -40,8 +40,8 @@ use crate::services::files::inputs::Input;
 /// The maximum number of cached bundles of journaled jobs.
 const CACHED_MAX: usize = 64;
 
-/// The maximum number of secrets in a node's card.
-const SECRETS_MAX: usize = 256;
+/// The maximum number of probed resources in a node's card.
+const PROBED_MAX: usize = 256;
 
 /// The parts of a node that decide which jobs it can run.
 pub struct Equipment {
@@ -49,8 +49,8 @@ pub struct Equipment {
     blobs: Arc<dyn BlobStore>,
     cached: Mutex<BTreeMap<Digest, Arc<Roles>>>,
     vault: Arc<dyn Vault>,
-    /// The secrets that jobs have needed, and that the node had then.
-    secrets: Mutex<BTreeSet<SecretRef>>,
+    /// The resources that no configuration lists, that jobs have needed, and that the node had then.
+    probed: Mutex<Resources>,
 }
 
 impl Equipment {
@@ -61,7 +61,7 @@ impl Equipment {
             blobs,
             cached: Mutex::default(),
             vault,
-            secrets: Mutex::default(),
+            probed: Mutex::default(),
         }
     }
 
@@ -81,40 +81,38 @@ impl Equipment {
         let (providers, scripts) = (self.models.providers_with_keys(), self.models.script_names());
         offers.extend(providers.iter().map(|name| format!("provider:{name}")));
         offers.extend(scripts.iter().map(|name| format!("script:{name}")));
-        let secrets = self
-            .secrets
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
-        let present = secrets.iter().filter(|secret| self.vault.value(secret).is_ok());
-        offers.extend(present.map(of_secret));
+        let probed = self.probed.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        offers.extend(probed.into_iter().filter(|need| self.probe(need)));
         offers
     }
 
-    /// Returns whether the node has a secret, and remembers it for the card.
-    fn has_secret(&self, secret: SecretRef) -> bool {
-        let is_present = self.vault.value(&secret).is_ok();
-        let mut secrets = self.secrets.lock().unwrap_or_else(PoisonError::into_inner);
-        if is_present && secrets.len() < SECRETS_MAX {
-            secrets.insert(secret);
+    /// Returns whether the node meets a need, and remembers that for its card.
+    pub(super) fn meets(&self, need: &str, offers: &Resources) -> bool {
+        if is_offered(need, offers) {
+            return true;
         }
-        is_present
+        let is_met = self.probe(need);
+        // A listed path would tell callers that it exists.
+        let is_path = need.starts_with("path:") || need.starts_with("script:");
+        let mut probed = self.probed.lock().unwrap_or_else(PoisonError::into_inner);
+        if is_met && !is_path && probed.len() < PROBED_MAX {
+            probed.insert(need.to_owned());
+        }
+        is_met
     }
 
-    /// Whether the node meets a need.
-    pub(super) fn meets(&self, need: &str, offers: &Resources) -> bool {
+    fn probe(&self, need: &str) -> bool {
         let has_price = |model: ModelName| {
             let provider = self.models.provider(&model);
             provider.is_ok_and(|provider| provider.price(&model).is_some())
         };
-        is_offered(need, offers)
-            || match need.split_once(':') {
-                Some(("path" | "script", path)) => Path::new(path).exists(),
-                Some(("program", name)) => bundles::has_program(name),
-                Some(("price", model)) => model.parse().is_ok_and(has_price),
-                Some(("secret", name)) => name.parse().is_ok_and(|secret| self.has_secret(secret)),
-                _ => false,
-            }
+        match need.split_once(':') {
+            Some(("path" | "script", path)) => Path::new(path).exists(),
+            Some(("program", name)) => bundles::has_program(name),
+            Some(("price", model)) => model.parse().is_ok_and(has_price),
+            Some(("secret", name)) => name.parse().is_ok_and(|secret| self.vault.value(&secret).is_ok()),
+            _ => false,
+        }
     }
 
     /// Returns the roles of a journaled job, unless its bundle cannot be read. Blocks on the store.

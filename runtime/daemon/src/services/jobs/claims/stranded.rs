@@ -28,26 +28,42 @@ impl StrandedJobs {
     ) -> Result<Vec<Resources>, UserError> {
         let earlier = std::mem::take(&mut self.0);
         let mut overdue = Vec::new();
-        if !shared.cluster.is_leader() || shared.places.is_closed() {
+        if !shared.cluster.is_leader() {
             return Ok(overdue);
         }
         let now = shared.clock.mono();
         let later = now + Duration::from_millis(shared.cluster.card().lease_ms) * GRACE_LEASES;
-        for needs in unclaimed.keys() {
-            let mut resources = needs.clone();
-            resources.retain(|need| !suspects::is_marker(need));
-            if shared.lacking(&resources).await?.is_empty() {
+        for (needs, jobs) in unclaimed {
+            if !is_lacking(shared, needs).await? {
                 continue;
             }
             let mut at = earlier.get(needs).copied().unwrap_or(later);
             if at <= now {
                 overdue.push(needs.clone());
-                at = later;
+                // Each round reads all of these jobs.
+                at = later + Duration::from_millis(jobs * 20);
             }
             self.0.insert(needs.clone(), at);
         }
         Ok(overdue)
     }
+}
+
+async fn is_lacking(shared: &Shared, needs: &Resources) -> Result<bool, UserError> {
+    let mut resources = needs.clone();
+    resources.retain(|need| !suspects::is_marker(need));
+    // No card lists paths, so the node that has one may only be busy.
+    if shared
+        .cluster
+        .polls()
+        .borrow()
+        .nodes
+        .iter()
+        .any(|node| node.jobs > 0)
+    {
+        resources.retain(|need| !need.starts_with("path:/") && !need.starts_with("script:/"));
+    }
+    Ok(!shared.places.is_closed() && !shared.lacking(&resources).await?.is_empty())
 }
 
 /// Pauses the unclaimed jobs that have these needs, unless they are paused for that already.
@@ -66,7 +82,10 @@ async fn pause(shared: &Shared, listed: &Assignment) -> Result<(), UserError> {
     let job_id = listed.job_id;
     let is_new = |job: &JobRow| shared.is_due(job) && job.detail.as_deref() != Some(STRANDED);
     let _turn = shared.turn_with(job_id).await;
-    if shared.node.is_leading(job_id) || !is_new(&shared.node.row(job_id).await?) {
+    if shared.node.is_leading(job_id)
+        || !is_new(&shared.node.row(job_id).await?)
+        || !is_lacking(shared, &listed.needs).await?
+    {
         return Ok(());
     }
     let mut row = shared.acquire(job_id, &listed.tenant).await?;
