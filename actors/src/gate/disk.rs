@@ -26,6 +26,11 @@ const KNOWN_FOR: Duration = Duration::from_secs(1);
 /// The assumed maximum rate at which a tenant's jobs grow.
 const BYTES_PER_MS_MAX: u64 = 16 * 1024;
 
+/// The time for which a sum counts, for each job that was read for it. Every node checks the quotas of all busy tenants, so
+/// that must read far fewer jobs a second than a person's report may.
+const REPORT_MS_PER_JOB: u64 = 1;
+const CHECK_MS_PER_JOB: u64 = 50;
+
 /// The size of a tenant's jobs.
 #[derive(Debug, Clone, Copy)]
 struct Usage {
@@ -36,10 +41,10 @@ struct Usage {
 }
 
 impl Usage {
-    /// Returns the time for which it counts: a millisecond for each job that was read, unless the quota could be reached sooner.
-    fn lifetime(self, quota: Option<u64>) -> Duration {
+    /// Returns the time for which it counts: this long for each job that was read, unless the quota could be reached sooner.
+    fn lifetime(self, quota: Option<u64>, ms_per_job: u64) -> Duration {
         let room = quota.unwrap_or(u64::MAX).saturating_sub(self.bytes);
-        Duration::from_millis(self.jobs.min(room / BYTES_PER_MS_MAX)).max(KNOWN_FOR)
+        Duration::from_millis((self.jobs * ms_per_job).min(room / BYTES_PER_MS_MAX)).max(KNOWN_FOR)
     }
 }
 
@@ -140,7 +145,7 @@ impl Disk {
 
     /// How many bytes the jobs of a tenant take, and how many they may.
     pub async fn usage(&self, tenant: &TenantId) -> (u64, Option<u64>) {
-        (self.taken(tenant).await, self.quota(tenant))
+        (self.taken(tenant, REPORT_MS_PER_JOB).await, self.quota(tenant))
     }
 
     /// Refuses another job of a tenant that has filled its quota.
@@ -167,7 +172,7 @@ impl Disk {
     /// The quota of a tenant that has filled it at least so far.
     async fn filled(&self, tenant: &TenantId, least: Fill) -> Option<u64> {
         let quota = self.quota(tenant)?;
-        if Fill::of(self.taken(tenant).await, quota) < least {
+        if Fill::of(self.taken(tenant, CHECK_MS_PER_JOB).await, quota) < least {
             return None;
         }
         metrics::refused_action(tenant, "quota");
@@ -192,8 +197,8 @@ impl Disk {
         quotas.tenants.get(tenant).copied().or(quotas.usual)
     }
 
-    async fn taken(&self, tenant: &TenantId) -> u64 {
-        match self.known(tenant) {
+    async fn taken(&self, tenant: &TenantId, ms_per_job: u64) -> u64 {
+        match self.known(tenant, ms_per_job) {
             Some(taken) => taken,
             None => self.look(tenant).await,
         }
@@ -209,12 +214,12 @@ impl Disk {
     }
 
     /// The sum that counts for a tenant; nothing where the caller has to ask for it. Others go by the old one meanwhile.
-    fn known(&self, tenant: &TenantId) -> Option<u64> {
+    fn known(&self, tenant: &TenantId, ms_per_job: u64) -> Option<u64> {
         let now = self.clock.mono();
         let quota = self.quota(tenant);
         let mut known = lock(&self.known);
         let usage = known.get_mut(tenant)?;
-        if now.saturating_sub(usage.at) < usage.lifetime(quota) {
+        if now.saturating_sub(usage.at) < usage.lifetime(quota, ms_per_job) {
             return Some(usage.bytes);
         }
         usage.at = now;

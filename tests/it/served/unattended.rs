@@ -249,8 +249,7 @@ fn a_job_runs_on_a_node_that_has_its_secret() {
     wait_for("the request", || {
         world.askers().contains(&"two".to_owned()).then_some(())
     });
-    let mut agent = job("turn", "slow");
-    agent.as_object_mut().expect("an object").remove("tenant");
+    let agent = json!({ "name": "turn", "bundle": "b", "model": "fake/slow" });
     let message = json!({ "text": "Goal-turn.", "settings": { "job": agent } });
     let sent = cluster[1].admin(("POST", "/v1/conversations/c/messages"), Some(&message));
     assert_eq!(sent.status, 200, "{}", sent.text());
@@ -378,7 +377,7 @@ fn a_job_that_waits_for_a_busy_node_lacks_nothing() {
     let world = World::start();
     let mut cluster = Cluster::start(&postgres.url(), 0, "");
     let priced = world.config(QUEUE);
-    cluster.add(place(), &priced.replace("\"fake/", "\"other/"));
+    cluster.add(place(), &priced.replace("\"fake/", "\"openai/"));
     cluster.add(place(), &priced);
     let mut spec = job("one", "slow");
     spec["budget"] = json!({ "usd": 5 });
