@@ -31,10 +31,12 @@ fn many_jobs_are_summed_less_often_unless_the_quota_is_near() {
             bytes: 1 << 30,
             jobs,
         };
-        usage.lifetime(Some(usage.bytes + (room_mib << 20))).as_secs()
+        usage
+            .lifetime(Some(usage.bytes + (room_mib << 20)), CHECK_MS_PER_JOB)
+            .as_secs()
     };
     assert_eq!(seconds(10, 10_000), 1);
-    assert_eq!(seconds(100_000, 10_000), 100);
+    assert_eq!(seconds(2000, 10_000), 100);
     assert_eq!(seconds(100_000, 160), 10);
     assert_eq!(seconds(100_000, 0), 1);
 }
