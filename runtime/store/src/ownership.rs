@@ -154,13 +154,14 @@ impl Tables {
     pub fn acquire(&mut self, acquisition: &Acquisition) -> Result<Acquired, StoreError> {
         let (node_id, job_id, tenant) = (acquisition.node_id, acquisition.job_id, &acquisition.tenant);
         self.check_live(node_id)?;
-        let running = self.tenants.get(tenant).map_or(0, TenantIndex::slots_taken);
+        // Counted only under a limit: a daemon that starts acquires all open jobs at once.
+        let running = || self.tenants.get(tenant).map_or(0, TenantIndex::slots_taken);
         let row = self.jobs.get(&job_id).cloned();
         let row = row.unwrap_or_else(|| Assignment::new(job_id, tenant.clone()));
         Ok(match row.owner {
             Some(owner) if owner == node_id => Acquired::Granted(row),
             Some(owner) => Acquired::Owned(owner),
-            None if acquisition.tenant_jobs_max.is_some_and(|most| running >= most) => Acquired::TenantFull,
+            None if acquisition.tenant_jobs_max.is_some_and(|most| running() >= most) => Acquired::TenantFull,
             None => {
                 let tenant = tenant.clone();
                 Acquired::Granted(self.grant(node_id, Assignment { tenant, ..row }))
