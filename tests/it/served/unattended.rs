@@ -282,6 +282,30 @@ fn a_job_runs_on_a_node_that_has_its_secret() {
 }
 
 #[test]
+fn a_job_whose_path_no_node_has_is_announced_while_the_nodes_are_busy() {
+    let Some(postgres) = Postgres::start() else { return };
+    let world = World::start();
+    let mut cluster = Cluster::start(&postgres.url(), 0, "");
+    for _ in 0..3 {
+        cluster.add(place(), &world.config(""));
+    }
+    submit(&cluster[1], "busy", "slow");
+    let place = &cluster[2].place;
+    place.write("notes/one.md", "A note.\n");
+    let mut local = job("local", "slow");
+    local["inputs"] = json!([{ "path": "notes" }]);
+    place.write("job.json", local.to_string());
+    let _watcher = place.launch(["run", "job.json"]);
+    wait_for("both requests", || (world.askers().len() == 2).then_some(()));
+    std::fs::remove_dir_all(place.path("notes")).expect("the folder exists");
+    cluster[2].kill();
+    world.wait_for_message("all", "`local` of `web` is held until an operator acts");
+    world.open();
+    cluster[2].place.write("notes/one.md", "A note.\n");
+    world.wait_for_message("all", "`local` of `web` has ended");
+}
+
+#[test]
 fn held_jobs_and_jobs_that_cannot_run_are_announced_once() {
     let world = World::start();
     let config = world.config(&format!(

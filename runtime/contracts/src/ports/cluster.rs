@@ -25,7 +25,12 @@ pub type Resources = BTreeSet<String>;
 
 /// Whether a card's offers include a need. A need such as `folder:docs@web` names a tenant; an offer without one is for all tenants.
 pub fn is_offered(need: &str, offers: &Resources) -> bool {
-    let for_all = need.rsplit_once('@').map(|(resource, _)| resource);
+    // Elsewhere, as in a model's name, `@` is an ordinary character.
+    let has_tenant = need.starts_with("folder:") || need.starts_with("bundle:");
+    let for_all = need
+        .rsplit_once('@')
+        .filter(|_| has_tenant)
+        .map(|(resource, _)| resource);
     offers.contains(need) || for_all.is_some_and(|resource| offers.contains(resource))
 }
 

@@ -5,8 +5,8 @@
 //! | `folder:NAME@TENANT`, `bundle:NAME@TENANT` | that entry for the tenant, and its directory | yes |
 //! | `provider:NAME` | that provider, and its key | yes |
 //! | `script:NAME` | that entry of `models.scripts`, or that file | the entry |
-//! | `secret:env:NAME`, `secret:file:PATH` | that secret | once a job has needed it |
-//! | `path:PATH`, `program:NAME`, `price:MODEL` | that path, program or price | no |
+//! | `secret:env:NAME`, `secret:file:PATH`, `program:NAME`, `price:MODEL` | that secret, program or price | once a job has needed it |
+//! | `path:PATH` | that path | no |
 //!
 //! A journaled job needs no bundle, because the store has its roles and their files.
 

@@ -56,6 +56,9 @@ pub(super) fn serve(service: &JobService) {
         });
         Ok(true)
     });
+    on(service, peers::UNMET, |service, needs| async move {
+        service.shared.unmet(&needs).await
+    });
     for_callers(service, peers::WHY, |Router { acting, .. }, job_id| async move {
         why::explain_here(&acting.wall, job_id).await
     });

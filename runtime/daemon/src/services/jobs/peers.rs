@@ -22,6 +22,8 @@ pub(super) const CHANGE: &str = "job change";
 pub(super) const WHY: &str = "job why";
 /// The topic of a subscription to live text.
 pub(super) const LIVE: &str = "job live";
+/// The topic that asks a node which of a job's needs it does not meet.
+pub(super) const UNMET: &str = "job unmet";
 /// The topic of `node drain`.
 pub(super) const DRAIN: &str = "drain";
 

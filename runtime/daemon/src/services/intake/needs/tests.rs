@@ -179,6 +179,7 @@ fn a_node_meets_the_needs_for_what_it_has_now() {
         ("provider:openai", "provider:anthropic"),
         ("script:calm", "script:wild"),
         ("program:sh", "program:not-installed"),
+        ("program:sh", "program:sh@2"),
         ("price:builtin/extract", "price:openai/unknown"),
         (&path, &format!("{path}/gone")),
     ] {

@@ -10,7 +10,7 @@ use anthill_contracts::ports::store::JobRow;
 use tracing::warn;
 
 use crate::services::jobs::ownership::Held;
-use crate::services::jobs::{STRANDED, Shared, suspects};
+use crate::services::jobs::{STRANDED, Shared, peers, suspects};
 
 /// The number of leases for which resources must be missing, so that the restart of a node notifies nobody.
 const GRACE_LEASES: u32 = 4;
@@ -40,8 +40,8 @@ impl StrandedJobs {
             let mut at = earlier.get(needs).copied().unwrap_or(later);
             if at <= now {
                 overdue.push(needs.clone());
-                // Each round reads all of these jobs.
-                at = later + Duration::from_millis(jobs * 20);
+                // Each round reads all of these jobs, and may ask the other nodes about each set of needs.
+                at = later + Duration::from_millis((jobs + unclaimed.len() as u64) * 20);
             }
             self.0.insert(needs.clone(), at);
         }
@@ -49,25 +49,39 @@ impl StrandedJobs {
     }
 }
 
-async fn is_lacking(shared: &Shared, needs: &Resources) -> Result<bool, UserError> {
-    let mut resources = needs.clone();
-    resources.retain(|need| !suspects::is_marker(need));
-    // No card lists paths, so the node that has one may only be busy.
-    if shared
-        .cluster
-        .polls()
-        .borrow()
-        .nodes
+fn resources(needs: &Resources) -> Resources {
+    needs
         .iter()
-        .any(|node| node.jobs > 0)
-    {
-        resources.retain(|need| !need.starts_with("path:/") && !need.starts_with("script:/"));
+        .filter(|need| !suspects::is_marker(need))
+        .cloned()
+        .collect()
+}
+
+/// Whether neither this node nor any card has what a job needs.
+async fn is_lacking(shared: &Shared, needs: &Resources) -> Result<bool, UserError> {
+    Ok(!shared.places.is_closed() && !shared.lacking(&resources(needs)).await?.is_empty())
+}
+
+/// Whether another node may only be too busy for a job. Cards list no paths, so the nodes are asked.
+async fn may_run_elsewhere(shared: &Shared, needs: &Resources) -> bool {
+    let needs = resources(needs);
+    let mut listed = needs.clone();
+    listed.retain(|need| !need.starts_with("path:") && !need.starts_with("script:/"));
+    for node_id in shared.peers_with(&listed) {
+        let unmet = shared.cluster.ask::<_, Resources>(node_id, peers::UNMET, &needs);
+        // A node that does not reply is asked again in the next round.
+        if unmet.await.unwrap_or_default().is_empty() {
+            return true;
+        }
     }
-    Ok(!shared.places.is_closed() && !shared.lacking(&resources).await?.is_empty())
+    false
 }
 
 /// Pauses the unclaimed jobs that have these needs, unless they are paused for that already.
 pub(super) async fn pause_all(shared: Arc<Shared>, needs: Resources) {
+    if may_run_elsewhere(&shared, &needs).await {
+        return;
+    }
     let coordinator = shared.cluster.coordinator();
     // The next round makes up for a failed one.
     let rows = coordinator.unclaimed_with(needs, shared.clock.now()).await;
