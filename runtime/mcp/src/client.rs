@@ -15,7 +15,7 @@ use anthill_contracts::ports::clock::{Clock as _, SystemClock};
 use anthill_contracts::ports::mcp::{ListedTool, McpCall, McpServer};
 use anthill_contracts::ports::program::{ProgramFiles, Programs};
 use anthill_contracts::ports::store::{Store, StoreError};
-use anthill_contracts::ports::tool::{McpClient, OwnTool, ToolCall, ToolContext, WriteOutcome};
+use anthill_contracts::ports::tool::{McpClient, OwnTool, Setting, ToolCall, ToolContext, WriteOutcome};
 use anthill_contracts::secret::Vault;
 use anthill_text::network::NetworkRules;
 use futures::future::BoxFuture;
@@ -79,6 +79,8 @@ struct Link {
     session: Option<Session>,
     /// The job's epoch at the latest call.
     epoch: Option<u64>,
+    /// Identifies the agent of the latest call. No agent outlives an epoch, so its further calls need not read that.
+    agent: Weak<Setting>,
     /// The time of its latest call.
     used_at: Duration,
     /// The number of calls in a row that have found their session ended.
@@ -185,6 +187,10 @@ impl Client {
         let Some(store) = self.store.as_deref().filter(|_| !server.stateless) else {
             return Ok(());
         };
+        let agent = Arc::downgrade(&context.setting);
+        if link.agent.ptr_eq(&agent) {
+            return Ok(());
+        }
         let epoch = store.job(context.job_id).await?.map(|job| job.epoch);
         if let Some(session) = link.session.as_ref().filter(|_| link.epoch != epoch)
             && session.is_behind(&Session::open(store, context, server).await?)
@@ -192,6 +198,7 @@ impl Client {
             link.connection = None;
         }
         link.epoch = epoch;
+        link.agent = agent;
         Ok(())
     }
 

@@ -1,6 +1,7 @@
 //! `bench mcp`: the daemon's CPU time for a call to a running stdio server, beside that for a call of a built-in tool.
 //!
-//! Jobs that make no call run in turn with both, and their time is subtracted. The server's own time is not counted.
+//! Every job first starts its server with one call. Jobs that do only that run in turn with both, and their time is subtracted. The
+//! server's own time is not counted.
 
 use std::iter::repeat_n;
 
@@ -18,6 +19,7 @@ const CALLS: u32 = 20;
 /// A role that calls the tool that its goal names, and fails if a call does.
 const CALLER: &str = r#"read -r task
 tool=${task#*\"goal\":\"} && tool=${tool%%\"*} && calls=0
+echo '{"tool":{"name":"mcp__s__list","args":{}}}' && read -r result
 while [ "$tool" != none ] && [ $((calls += 1)) -le "$1" ]; do
     printf '{"tool":{"name":"%s","args":{"prefix":"%s"}}}\n' "$tool" "$calls"
     read -r result
