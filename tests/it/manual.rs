@@ -152,6 +152,29 @@ fn the_evals_guide_runs_its_eval_with_faults() {
     assert!(output.contains("lost_answer"), "{output}");
 }
 
+#[test]
+fn the_guide_to_the_gain_shows_that_one_job_is_too_little() {
+    let output = follow(&workplace(), &commands("docs/guides/learning-gain.md"));
+    assert!(output.to_lowercase().contains("too little data"), "{output}");
+}
+
+#[test]
+fn the_costs_guide_estimates_a_job_and_limits_it() {
+    let script = commands("docs/guides/costs.md").replace("anthropic/MODEL", "builtin/extract");
+    let place = workplace();
+    follow(&place, &script);
+    let events = place.run(["job", "events", "ant-paths", "--json"]).ok();
+    assert!(events.contains(r#""usd":0.5"#), "{events}");
+}
+
+#[test]
+fn the_rust_guide_starts_with_the_tested_example_of_the_crate() {
+    let documented = read("runtime/cli/src/lib.rs")
+        .replace("//! ", "")
+        .replace("//!", "");
+    assert!(documented.contains(&blocks(&read("docs/guides/rust.md"), "rust")[0]));
+}
+
 /// The comment in a block's first line names the kind of file.
 #[test]
 fn every_toml_block_parses() {

@@ -46,8 +46,21 @@ def run_example(new_worker, shop):
 def test_the_first_examples_of_the_readme(client, fork, capsys):
     fork(run_example)
     until(lambda: "support" in str(client._get("/bundles")))
-    exec(EXAMPLES[1].replace("openai/gpt-5", "mock/model"), {})
+    exec(EXAMPLES[1].replace("openai/gpt-6.2-sol", "mock/model"), {})
     assert capsys.readouterr().out.endswith("page 1 | refunded 10 | page 2\n")
+
+
+def run_guide(new_worker, shop):
+    server, key = new_worker.args
+    os.environ.update(ANTHILL_SERVER=server, ANTHILL_KEY=key)
+    guide = (ROOT / "../../../docs/guides/workers.md").read_text()
+    exec(re.search(r"```python\n(.*?)```", guide, re.DOTALL)[1], {})
+
+
+def test_the_first_example_of_the_workers_guide(client, fork, submit, world):
+    world.script = lambda order: [[("order_status", {"order": 1002})]]
+    fork(run_guide)
+    assert client.result(submit("support")) == "shipped"
 
 
 def test_the_projects_readme_shows_the_same_first_example():
