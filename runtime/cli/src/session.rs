@@ -23,7 +23,6 @@ use anthill_contracts::id::{JobId, ModelName, TaskId};
 use anthill_contracts::job::bundle::{Bundle, BundleRef};
 use anthill_contracts::job::comparison::Comparison;
 use anthill_contracts::job::document::Skipped;
-use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::provenance::{ForkRequest, name_of_copy};
 use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::job::spec::JobSpec;
@@ -360,8 +359,7 @@ impl<'a> Session<'a> {
 
     /// What was asked for, as the job's first frame keeps it.
     async fn spec(&self, job_id: JobId) -> Result<Arc<JobSpec>, Failure> {
-        let first = self.place.jobs.frames(job_id, 1, 1).await?;
-        let spec = first.first().and_then(Frame::spec).cloned();
+        let spec = self.place.jobs.spec(job_id).await?;
         let lost = || {
             UserError::new(
                 &codes::DATA_CORRUPT,

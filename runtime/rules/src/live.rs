@@ -92,16 +92,6 @@ impl LivePolicy {
         }
     }
 
-    /// Creates a policy from the text of the operator's file, with default settings.
-    pub fn from_text(text: &str) -> Result<Self, String> {
-        let file =
-            PolicyFile::parse(text, Author::Operator).map_err(|flaws| Flaw::summary("policy", &flaws))?;
-        Ok(Self::new(Settings {
-            file,
-            ..Settings::default()
-        }))
-    }
-
     /// Returns the current settings.
     pub fn settings(&self) -> Arc<Settings> {
         self.current.get()

@@ -15,7 +15,7 @@ use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::event::{Frame, JobEvent};
 use anthill_contracts::job::plan::Plan;
-use anthill_contracts::job::state::{APPLYING, JobState, PLANNING, TaskState, UNDOING};
+use anthill_contracts::job::state::{APPLYING, JobState, NodeState, PLANNING, TaskState, UNDOING};
 use anthill_contracts::job::step::StepRecord;
 use anthill_contracts::job::table::chunk_warning;
 use anthill_contracts::job::task::TaskStatus;
@@ -252,6 +252,10 @@ impl JobFold {
             level: task.level,
             attempt_at: times.attempt,
             child: self.state.children.of.get(&task_id).cloned(),
+            dropped: task
+                .node
+                .and_then(|node| self.state.nodes.get(node))
+                .is_some_and(NodeState::is_dropped),
         }
     }
 

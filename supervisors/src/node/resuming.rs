@@ -5,7 +5,6 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TaskId};
 use anthill_contracts::job::budget::Limits;
-use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::state::{JobState, TaskState};
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
@@ -152,9 +151,13 @@ impl Node {
     /// Checks edited arguments against the contract of a job's tool.
     pub async fn check_arguments(&self, job_id: JobId, tool: &str, args: &Value) -> Result<(), UserError> {
         let store = &*self.arguments.store;
-        let first = store.frames(job_id, 1, 1).await?;
-        let spec = first.first().and_then(Frame::spec).map(|spec| &**spec);
-        let roles = self.services.ports.bundles.of_known(spec, store).await?;
+        let spec = store.spec(job_id).await?;
+        let roles = self
+            .services
+            .ports
+            .bundles
+            .of_known(spec.as_deref(), store)
+            .await?;
         let misfit = roles.misfit(tool, args);
         misfit.map_or(Ok(()), |misfit| {
             Err(UserError::new(&codes::REQUEST_INVALID, misfit))

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TaskId};
-use anthill_contracts::job::event::{Frame, JobEvent};
+use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::spec::RoutingSpec;
 use anthill_contracts::knowledge::external::RunVerdict;
 use anthill_contracts::knowledge::signal::{Receipt, worker_receipt};
@@ -155,8 +155,8 @@ async fn teaching(
     if provenance.fork.is_some() {
         return Err(rejected("a fork teaches nothing: judge the task of its parent"));
     }
-    let frames = store.frames(job_id, 1, 1).await?;
-    let spec = frames.first().and_then(Frame::spec);
+    let spec = store.spec(job_id).await?;
+    let spec = spec.as_deref();
     if has_lesson && spec.is_some_and(|spec| !spec.may_teach()) {
         return Err(rejected(
             "its conversation lacks the setting `learns`: give the verdict without a comment or answer",

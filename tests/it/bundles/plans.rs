@@ -207,6 +207,8 @@ esac"#;
         shown.contains("the plan goes on without it: it requires that `/ok` is true"),
         "{shown}"
     );
+    let shown = place.run(["job", "show", &job_id(&place), "--json"]).ok();
+    assert!(shown.replace(' ', "").contains(r#""dropped":true"#), "{shown}");
     place.write("draft.json", job(2));
     let told = place.run(["run", "draft.json"]).refused(1, "AH0501");
     assert!(told.contains("there is no title"), "{told}");

@@ -9,7 +9,6 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::is_name;
 use anthill_contracts::job::bundle::{Bundle, BundleRef, CheckSpec, RoleSpec, Run, role_of_tool};
-use anthill_contracts::job::event::Frame;
 use anthill_contracts::ports::colony::BundleRow;
 use anthill_contracts::ports::program::Program;
 use anthill_contracts::ports::store::{JobFilter, Store, StoreError};
@@ -300,9 +299,9 @@ async fn of_newest_jobs(store: &dyn Store) -> Result<Vec<(String, String, u64)>,
     };
     let mut found: Vec<(String, String, u64)> = Vec::new();
     for job in store.jobs(filter).await? {
-        let first = store.frames(job.job_id, 1, 1).await?;
-        let spec = first.first().and_then(Frame::spec);
-        let Some(BundleRef::Kept { name, address }) = spec.and_then(|spec| spec.bundle.as_ref()) else {
+        let spec = store.spec(job.job_id).await?;
+        let Some(BundleRef::Kept { name, address }) = spec.as_ref().and_then(|spec| spec.bundle.as_ref())
+        else {
             continue;
         };
         let address = address.to_string();

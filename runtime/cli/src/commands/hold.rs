@@ -270,7 +270,7 @@ async fn resume(holds: &dyn HoldControl, scope: Scope, console: &mut Console) ->
         return Ok(0);
     }
     console.line(format!(
-        "{scope} is resumed, along with the jobs that the hold paused"
+        "lifted the hold on {scope}; the jobs that it paused resume"
     ))?;
     if !rest.is_empty() {
         let rest: Vec<String> = rest.iter().map(|hold| hold.scope.to_string()).collect();

@@ -221,8 +221,8 @@ async fn show(
     }
     // Where no task was given a model of its own, the table names none.
     if job.row.spent.tokens_in > 0 && tasks.iter().all(|task| task.model.is_none()) {
-        let frames = jobs.frames(job_id, 1, 1).await?;
-        if let Some(spec) = frames.first().and_then(Frame::spec) {
+        let submitted = jobs.spec(job_id).await?;
+        if let Some(spec) = submitted {
             // The agents of workers may have called models of their own.
             let mut models = BTreeSet::new();
             if spec.model == ModelName::default() && spec.bundle.is_some() {

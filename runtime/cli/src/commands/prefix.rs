@@ -82,10 +82,10 @@ pub(super) async fn row(
     job_id: JobId,
     label: &str,
 ) -> Result<Option<(JobId, TaskId)>, UserError> {
-    let first = jobs.frames(job_id, 1, 1).await?;
-    let table = first
-        .first()
-        .and_then(|frame| frame.spec()?.table())
+    let spec = jobs.spec(job_id).await?;
+    let table = spec
+        .as_ref()
+        .and_then(|spec| spec.table())
         .filter(|_| !job_id.is_child());
     for batch in 0..table.map_or(0, |table| table.batches.len()) {
         if let Some(row) = jobs

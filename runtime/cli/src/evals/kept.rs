@@ -6,7 +6,6 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::bundle::{Bundle, BundleRef};
-use anthill_contracts::job::event::Frame;
 use anthill_contracts::ports::colony::JobReads;
 use anthill_contracts::ports::program::ProgramFiles;
 use anthill_contracts::ports::store::JobFilter;
@@ -38,12 +37,8 @@ async fn job_on(jobs: &dyn JobReads, beginning: &str) -> Result<(JobId, Digest),
     };
     let mut found = BTreeMap::new();
     for job in jobs.list(newest).await? {
-        let first = jobs.frames(job.row.job_id, 1, 1).await?;
-        let bundle = first
-            .first()
-            .and_then(Frame::spec)
-            .and_then(|spec| spec.bundle.as_ref());
-        if let Some(BundleRef::Kept { address, .. }) = bundle
+        if let Some(spec) = jobs.spec(job.row.job_id).await?
+            && let Some(BundleRef::Kept { address, .. }) = &spec.bundle
             && address.to_string().starts_with(beginning)
         {
             found.entry(*address).or_insert(job.row.job_id);

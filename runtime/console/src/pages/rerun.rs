@@ -88,6 +88,7 @@ async fn can_redo(visit: &Visit, job: &JobRow, task: &TaskRow) -> bool {
     if !is_agents
         || !task.status.is_terminal()
         || task.status == TaskStatus::Skipped
+        || task.dropped
         || !has_result
         || job.conversation.is_some()
     {

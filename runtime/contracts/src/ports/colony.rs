@@ -207,6 +207,18 @@ pub trait JobReads: Send + Sync {
     /// Frames of its journal from number `from_seq` on, at most `frames_max`; none where there are none yet.
     fn frames(&self, job_id: JobId, from_seq: u64, frames_max: usize) -> Answer<'_, Vec<Frame>>;
 
+    /// Returns its specification, which its first frame holds.
+    fn spec(&self, job_id: JobId) -> Answer<'_, Option<Arc<JobSpec>>> {
+        Box::pin(async move {
+            Ok(self
+                .frames(job_id, 1, 1)
+                .await?
+                .first()
+                .and_then(Frame::spec)
+                .cloned())
+        })
+    }
+
     /// A body that its journal or its bundle names. Any other address is answered as one that does not exist, also where
     /// another job has such a body.
     fn body(&self, job_id: JobId, digest: Digest) -> Answer<'_, Blob>;

@@ -25,6 +25,7 @@ use crate::job::level::Level;
 use crate::job::obstacle::Obstacle;
 use crate::job::plan::Plan;
 use crate::job::provenance::Provenance;
+use crate::job::spec::JobSpec;
 pub use crate::job::status::JobStatus;
 use crate::job::step::{CallDetails, StepKind};
 use crate::job::task::{ReasonCode, TaskStatus};
@@ -122,6 +123,18 @@ pub trait JournalStore: Close + Send + Sync {
         from_seq: u64,
         frames_max: usize,
     ) -> BoxFuture<'_, Result<Vec<Frame>, StoreError>>;
+
+    /// Returns a job's specification, which its first frame holds.
+    fn spec(&self, job_id: JobId) -> BoxFuture<'_, Result<Option<Arc<JobSpec>>, StoreError>> {
+        Box::pin(async move {
+            Ok(self
+                .frames(job_id, 1, 1)
+                .await?
+                .first()
+                .and_then(Frame::spec)
+                .cloned())
+        })
+    }
 
     /// Keeps a fold of the journal; replaces an older one.
     fn put_snapshot(&self, job_id: JobId, snapshot: Snapshot) -> BoxFuture<'_, Result<(), StoreError>>;
@@ -610,6 +623,9 @@ pub struct TaskRow {
     /// The child job that works on the task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub child: Option<Arc<Child>>,
+    /// Whether the plan has continued without its node, so that it cannot be redone.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dropped: bool,
 }
 
 /// A question that a task asks a person.

@@ -17,7 +17,6 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::job::budget::Millis;
-use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::control::{
@@ -42,7 +41,7 @@ use crate::config::{Config, LiveConfig, ServeConfig};
 use crate::services::bundles::PushedBundles;
 use crate::services::cluster::Cluster;
 use crate::services::conversations::ConversationService;
-use crate::services::files::{Files, inputs};
+use crate::services::files::Files;
 use crate::services::intake::Unrestricted;
 use crate::services::{answers, rows};
 use crate::shares::Shares;
@@ -609,13 +608,7 @@ impl Collector {
         let mut used = BTreeSet::new();
         let open = self.listed(false, None).await?.into_iter().map(|job| job.job_id);
         for job_id in open.chain(self.kept().await?) {
-            let begin = self.arguments.store.frames(job_id, 1, 1).await?;
-            used.extend(
-                begin
-                    .iter()
-                    .filter_map(Frame::spec)
-                    .flat_map(|spec| inputs::uploads_of(spec)),
-            );
+            used.extend(self.uploads_of(job_id).await?);
         }
         unused.retain(|upload| !used.contains(&upload.key));
         Ok(())

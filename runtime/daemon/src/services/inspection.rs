@@ -6,7 +6,6 @@ use anthill_brief::brief::{Brief, Citation};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, SignalId};
-use anthill_contracts::job::event::Frame;
 use anthill_contracts::knowledge::report::Reach;
 use anthill_contracts::ports::colony::Answer;
 use anthill_contracts::ports::identity::Caller;
@@ -154,13 +153,7 @@ impl Inspection for Reports {
                     .copied()
                     .collect()
             } else {
-                let spec = jobs
-                    .frames(job_id, 1, 1)
-                    .await?
-                    .first()
-                    .and_then(Frame::spec)
-                    .cloned()
-                    .ok_or_else(missing)?;
+                let spec = jobs.spec(job_id).await?.ok_or_else(missing)?;
                 let (open, service, path, is_owner) = (
                     Arc::clone(&self.0.open_sources),
                     service.clone(),

@@ -33,7 +33,10 @@ fn refund(rules: &dyn Rules, effect: EffectClass) -> PolicyRuling {
 }
 
 fn decide(operator: &str, of_bundle: &str, effect: EffectClass) -> PolicyRuling {
-    let policy = LivePolicy::from_text(operator).expect("valid rules");
+    let policy = LivePolicy::new(Settings {
+        file: PolicyFile::parse(operator, Author::Operator).expect("valid rules"),
+        ..Settings::default()
+    });
     refund(&*policy.rules(&bundle(of_bundle)).expect("valid rules"), effect)
 }
 

@@ -12,7 +12,6 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, ModelName, TaskId};
 use anthill_contracts::job::call::CallState;
-use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::why::Why;
 use anthill_contracts::ports::calls::{CallFilter, CallView};
 use anthill_contracts::ports::clock::Timestamp;
@@ -316,7 +315,5 @@ async fn open(jobs: &dyn JobReads, (job_id, from): (JobId, u64), wanted: &Wanted
 
 /// The model that a job was submitted with. Its first frame tells it, which may be long, so it is read once.
 async fn model_of(jobs: &dyn JobReads, job_id: JobId) -> Result<Option<ModelName>, UserError> {
-    let frames = jobs.frames(job_id, 1, 1).await?;
-    let spec = frames.first().and_then(Frame::spec);
-    Ok(spec.map(|spec| spec.model.clone()))
+    Ok(jobs.spec(job_id).await?.map(|spec| spec.model.clone()))
 }

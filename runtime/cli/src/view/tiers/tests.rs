@@ -42,6 +42,7 @@ fn task(number: u32, tiers: Vec<TierRow>) -> TaskRow {
         level: Level::Usual,
         child: None,
         attempt_at: None,
+        dropped: false,
     }
 }
 

@@ -257,13 +257,9 @@ impl Collector {
         }
     }
 
-    async fn uploads_of(&self, job_id: JobId) -> Result<Vec<FileKey>, UserError> {
-        let first = self.arguments.store.frames(job_id, 1, 1).await?;
-        Ok(first
-            .iter()
-            .filter_map(Frame::spec)
-            .flat_map(|spec| inputs::uploads_of(spec))
-            .collect())
+    pub(super) async fn uploads_of(&self, job_id: JobId) -> Result<Vec<FileKey>, StoreError> {
+        let spec = self.arguments.store.spec(job_id).await?;
+        Ok(spec.iter().flat_map(|spec| inputs::uploads_of(spec)).collect())
     }
 
     /// Returns the uploads that the chosen jobs have read, and none of the others.
@@ -289,10 +285,9 @@ impl Collector {
 
     /// Whether a job of the reflection was given one of these lessons.
     async fn rewrites(&self, job_id: JobId, lessons: &BTreeSet<SignalId>) -> Result<bool, UserError> {
-        let first = self.arguments.store.frames(job_id, 1, 1).await?;
-        let parents = first
+        let spec = self.arguments.store.spec(job_id).await?;
+        let parents = spec
             .iter()
-            .filter_map(Frame::spec)
             .filter_map(|spec| spec.params.get("parents")?.as_array());
         let mut ids = parents.flatten().filter_map(|id| id.as_str()?.parse().ok());
         Ok(ids.any(|id| lessons.contains(&id)))

@@ -9,7 +9,6 @@ use anthill_bundle::written::nearest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::job::bundle::{Bundle, BundleRef};
-use anthill_contracts::job::event::Frame;
 use anthill_contracts::ports::colony::{Answer, BundleControl, JobReads};
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::operations::{
@@ -166,8 +165,8 @@ impl NameCheckedHolds {
     }
 
     async fn bundle_of(&self, job_id: JobId) -> Option<Bundle> {
-        let first = self.jobs.frames(job_id, 1, 1).await.ok()?;
-        let BundleRef::Kept { address, .. } = first.iter().find_map(Frame::spec)?.bundle.as_ref()? else {
+        let spec = self.jobs.spec(job_id).await.ok()??;
+        let BundleRef::Kept { address, .. } = spec.bundle.as_ref()? else {
             return None;
         };
         bundles::bundle_of(&self.jobs.body(job_id, *address).await.ok()?).ok()

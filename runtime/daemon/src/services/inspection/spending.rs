@@ -6,15 +6,14 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::inspection::{BundleSpending, Spending};
-use anthill_contracts::ports::store::{DailySpending, JobFilter, StoreError};
-use anthill_store::Engine;
+use anthill_contracts::ports::store::{DailySpending, JobFilter, Store, StoreError};
 use anthill_store::fold::{Delta, JobFold};
 
 /// Number of jobs that are in memory at once.
-const PAGE_JOBS: usize = 2000;
+const PAGE_JOBS: usize = if cfg!(test) { 2 } else { 2000 };
 
 /// Maximum number of jobs that are read.
-const JOBS_MAX: usize = 200_000;
+const JOBS_MAX: usize = 100 * PAGE_JOBS;
 
 /// Maximum number of journals that are read because an older version wrote their rows.
 const OLD_ROWS_MAX: usize = 2000;
@@ -23,7 +22,7 @@ const DAY_MS: u64 = 86_400_000;
 
 /// Reads jobs of any age, because an old one may have been resumed.
 pub(super) async fn read(
-    store: &dyn Engine,
+    store: &dyn Store,
     caller: &Caller,
     now: Timestamp,
     days: u16,
@@ -83,7 +82,7 @@ pub(super) async fn read(
     })
 }
 
-async fn from_journal(store: &dyn Engine, job_id: JobId) -> Result<Option<Vec<DailySpending>>, StoreError> {
+async fn from_journal(store: &dyn Store, job_id: JobId) -> Result<Option<Vec<DailySpending>>, StoreError> {
     let mut fold = JobFold::new(job_id);
     loop {
         let frames = store.frames(job_id, fold.seq() + 1, 512).await?;
@@ -95,3 +94,6 @@ async fn from_journal(store: &dyn Engine, job_id: JobId) -> Result<Option<Vec<Da
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

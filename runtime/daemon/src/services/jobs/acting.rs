@@ -6,7 +6,6 @@ use std::sync::Arc;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
-use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::forecast::Forecast;
 use anthill_contracts::job::provenance::ForkRequest;
 use anthill_contracts::job::run::JobEnd;
@@ -162,11 +161,8 @@ impl Acting {
                 let is_same = if is_stable {
                     known == asked
                 } else {
-                    let first = self.shared.store.frames(job_id, 1, 1).await?;
-                    first
-                        .first()
-                        .and_then(Frame::spec)
-                        .is_some_and(|job| submissions::is_request_of(&spec, known, job))
+                    let job = self.shared.store.spec(job_id).await?;
+                    job.is_some_and(|job| submissions::is_request_of(&spec, known, &job))
                 };
                 return is_same.then_some((job_id, None)).ok_or_else(differs);
             }
@@ -287,11 +283,10 @@ impl Acting {
         if self.caller.is_owner {
             return Ok(());
         }
-        let first = self.wall.pass(job_id).await?.frames(1, 1).await?;
-        let checking = self.shared.ask_admission(move |admission| {
-            let spec = first.first().and_then(Frame::spec);
-            spec.map_or(Ok(()), |spec| admission.readmit(spec))
-        });
+        let spec = self.wall.pass(job_id).await?.spec().await?;
+        let checking = self
+            .shared
+            .ask_admission(move |admission| spec.map_or(Ok(()), |spec| admission.readmit(&spec)));
         checking.await?
     }
 

@@ -6,7 +6,6 @@ use anthill_contracts::codes;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
-use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::rows::{
     BatchResults, OutputField, RowLayout, RowPlacement, RowResult, StoredTable,
 };
@@ -19,9 +18,9 @@ use super::wall::{VisibleJob, Wall};
 
 pub(super) async fn results(wall: &Wall, job_id: JobId, batch: usize) -> Result<BatchResults, UserError> {
     let job = wall.pass(job_id).await?;
-    let first = job.frames(1, 1).await?;
-    let spec = first.first().and_then(Frame::spec).filter(|_| !job_id.is_child());
+    let spec = job.spec().await?.filter(|_| !job_id.is_child());
     let (rows, table) = spec
+        .as_ref()
         .and_then(|spec| spec.rows.as_ref().zip(spec.table()))
         .ok_or_else(|| invalid(format!("{job_id} was not submitted with `rows`")))?;
     let (body, _) = table

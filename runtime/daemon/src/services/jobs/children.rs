@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::NodeId;
-use anthill_contracts::job::event::{Frame, JobEvent};
+use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::store::StoreError;
 use anthill_supervisors::lead::machine::{ChildOrder, JobRequest};
@@ -96,12 +96,8 @@ impl JobService {
             return Ok(JobSpec::clone(spec));
         }
         let job_id = order.job_id;
-        let first = self.shared.store.frames(job_id, 1, 1).await?;
-        first
-            .first()
-            .and_then(Frame::spec)
-            .map(|spec| JobSpec::clone(spec))
-            .ok_or(StoreError::NoJob { job_id })
+        let spec = self.shared.store.spec(job_id).await?;
+        spec.map(Arc::unwrap_or_clone).ok_or(StoreError::NoJob { job_id })
     }
 
     async fn apply_order(&self, mut order: ChildOrder) -> Result<(), UserError> {

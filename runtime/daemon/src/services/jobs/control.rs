@@ -42,11 +42,7 @@ impl Control {
     /// A fork would run without the messages that have joined a turn.
     async fn reject_steered(&self, job_id: JobId) -> Result<(), UserError> {
         let job = self.0.acting.wall.pass(job_id).await?;
-        let is_turn = job
-            .frames(1, 1)
-            .await?
-            .iter()
-            .any(|frame| frame.spec().is_some_and(|spec| spec.conversation.is_some()));
+        let is_turn = job.spec().await?.is_some_and(|spec| spec.conversation.is_some());
         if is_turn
             && job
                 .steps_at(ALL_ROWS)

@@ -6,7 +6,6 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::bundle::BundleRef;
-use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::provenance::{ForkPoint, ForkRequest, Provenance, name_of_copy};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::gateway::CALL_BUNDLE;
@@ -133,12 +132,11 @@ impl Acting {
 
     /// Returns the parent's specification with the caller's changes, as admitted for the caller.
     pub(super) async fn forked(&self, parent: JobId, request: ForkRequest) -> Result<JobSpec, UserError> {
-        let first = self.wall.pass(parent).await?.frames(1, 1).await?;
-        let spec = first
-            .first()
-            .and_then(Frame::spec)
-            .ok_or_else(|| UserError::new(&codes::DEFECT, "the journal does not start with a spec"))?;
-        let (mut spec, caller) = (JobSpec::clone(spec), self.caller.clone());
+        let spec = self.wall.pass(parent).await?.spec().await?;
+        let spec =
+            spec.ok_or_else(|| UserError::new(&codes::DEFECT, "the journal does not start with a spec"))?;
+        let mut spec = JobSpec::clone(&spec);
+        let caller = self.caller.clone();
         let rows = spec.rows.take();
         if request.live && rows.is_some() {
             return Err(UserError::new(

@@ -10,7 +10,6 @@ use std::time::Duration;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TenantId};
-use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::event::LABELS_FORMAT;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::task::ReasonCode;
@@ -282,9 +281,8 @@ impl Shared {
         if !self.cluster.is_shared() {
             return Ok(Resources::new());
         }
-        let first = self.store.frames(job_id, 1, 1).await?;
-        match first.first().and_then(Frame::spec) {
-            Some(spec) => self.needs(JobSpec::clone(spec)).await,
+        match self.store.spec(job_id).await? {
+            Some(spec) => self.needs(JobSpec::clone(&spec)).await,
             None => Ok(Resources::new()),
         }
     }

@@ -13,6 +13,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::plan::Plan;
+use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::calls::{CallCursor, CallFilter, CallRow};
 use anthill_contracts::ports::colony::JobView;
 use anthill_contracts::ports::identity::{Caller, Role};
@@ -242,6 +243,10 @@ impl VisibleJob {
     /// Returns the tool and the arguments of each of its writes.
     pub(super) async fn effects(&self) -> Result<Vec<(String, String)>, StoreError> {
         effects::of(&*self.behind.store, self.job_id).await
+    }
+
+    pub(super) async fn spec(&self) -> Result<Option<Arc<JobSpec>>, StoreError> {
+        self.behind.store.spec(self.job_id).await
     }
 
     /// Frames of its journal from this one on.

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TaskId};
-use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::spec::WorkSpec;
 use anthill_contracts::job::why::Why;
@@ -167,8 +166,7 @@ async fn tasks(job: &VisibleJob, blocked: &BTreeSet<TaskId>) -> Result<SeenTasks
 
 /// Most agents that a job has at work at once.
 async fn workers_max(job: &VisibleJob) -> Result<u64, StoreError> {
-    let first = job.frames(1, 1).await?;
-    let spec = first.first().and_then(Frame::spec);
+    let spec = job.spec().await?;
     let most = spec.map_or_else(|| WorkSpec::default().workers_max, |spec| spec.work.workers_max);
     Ok(u64::from(most))
 }

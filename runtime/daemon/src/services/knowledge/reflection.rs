@@ -298,10 +298,8 @@ impl Reflection {
         let Some(output) = job.output.filter(|_| job.status == JobStatus::Succeeded) else {
             return Ok(None);
         };
-        let frames = jobs.frames(job_id, 1, 1).await?;
-        let params = frames
-            .first()
-            .and_then(|frame| Params::deserialize(json!(frame.spec()?.params)).ok());
+        let spec = jobs.spec(job_id).await?;
+        let params = spec.and_then(|spec| Params::deserialize(json!(spec.params)).ok());
         let answer = jobs.body(job_id, output).await?;
         let (
             Some(Params {

@@ -100,6 +100,7 @@ fn task(node: &str, status: TaskStatus) -> TaskRow {
         level: Level::Usual,
         child: None,
         attempt_at: None,
+        dropped: false,
     }
 }
 
