@@ -261,6 +261,7 @@ impl JobService {
             self.serve_children();
             shared.publish_card().await?;
             self.tasks.spawn(claims::keep_card(Arc::clone(shared)));
+            self.tasks.spawn(claims::stranded::watch(Arc::clone(shared)));
             self.tasks.spawn(claims::record_outages(Arc::clone(shared)));
             // This node may have started with a higher budget.
             self.go_on_with_held();

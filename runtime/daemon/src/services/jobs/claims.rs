@@ -13,7 +13,6 @@ use anthill_contracts::ports::cluster::{Assignment, Claim, Resources};
 use anthill_supervisors::metrics;
 use pace::{Pace, Portion};
 use resuming::Claimed;
-use stranded::StrandedJobs;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -25,7 +24,7 @@ use super::{Shared, opening};
 
 mod pace;
 mod resuming;
-mod stranded;
+pub(super) mod stranded;
 
 /// The longest time between two passes of the loop, and between two polls of a database that works.
 const TICK: Duration = Duration::from_secs(1);
@@ -39,7 +38,6 @@ pub(super) struct Claims {
     /// The one slot for a suspect.
     trial: Arc<Semaphore>,
     scene: Scene,
-    stranded: StrandedJobs,
     /// The hour in which held jobs were last retried.
     hour: u64,
     runs: JoinSet<()>,
@@ -53,7 +51,6 @@ impl Claims {
             limited: BTreeSet::new(),
             trial: Arc::new(Semaphore::new(1)),
             scene: Scene::default(),
-            stranded: StrandedJobs::default(),
             hour: pace::hour(shared.clock.now()),
             runs: JoinSet::new(),
             shared,
@@ -102,7 +99,6 @@ impl Claims {
         if polled.next_wake.is_none_or(|at| at > now) {
             metrics::jobs_unclaimed(0);
             self.pace.rest();
-            self.stranded = StrandedJobs::default();
             return Ok(());
         }
         let nodes: BTreeSet<NodeId> = shared.accepting_nodes().into_iter().collect();
@@ -119,9 +115,6 @@ impl Claims {
         let unclaimed = coordinator.unclaimed(shared.clock.now()).await?;
         let queued = shared.queued_at_limit().await?;
         metrics::jobs_unclaimed(unclaimed.values().sum::<u64>().saturating_sub(queued));
-        for needs in self.stranded.overdue(&shared, &unclaimed).await? {
-            self.runs.spawn(stranded::pause_all(Arc::clone(&shared), needs));
-        }
         let mut needs: Resources = unclaimed.keys().flatten().cloned().collect();
         needs.remove(TRIAL);
         let mut offers = &needs - &shared.unmet(&needs).await?;

@@ -1,14 +1,16 @@
 //! Jobs that no node can run, because none has their resources. The leader pauses them, which notifies people. They stay due.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::cluster::{Assignment, Resources};
 use anthill_contracts::ports::store::JobRow;
-use tracing::warn;
+use tokio::time::{sleep, timeout};
+use tracing::{debug, warn};
 
+use super::TICK;
 use crate::services::jobs::ownership::Held;
 use crate::services::jobs::{STRANDED, Shared, peers, suspects};
 
@@ -16,37 +18,81 @@ use crate::services::jobs::{STRANDED, Shared, peers, suspects};
 const GRACE_LEASES: u32 = 4;
 
 /// The needs that no node meets, each with the time at which its jobs are paused next.
-#[derive(Default)]
-pub(super) struct StrandedJobs(BTreeMap<Resources, Duration>);
+type Deadlines = BTreeMap<Resources, Duration>;
 
-impl StrandedJobs {
-    /// Takes the needs of the unclaimed jobs, and returns those whose jobs should be paused now.
-    pub(super) async fn overdue(
-        &mut self,
-        shared: &Shared,
-        unclaimed: &BTreeMap<Resources, u64>,
-    ) -> Result<Vec<Resources>, UserError> {
-        let earlier = std::mem::take(&mut self.0);
-        let mut overdue = Vec::new();
-        if !shared.cluster.is_leader() {
-            return Ok(overdue);
-        }
-        let now = shared.clock.mono();
-        let later = now + Duration::from_millis(shared.cluster.card().lease_ms) * GRACE_LEASES;
-        for (needs, jobs) in unclaimed {
-            if !is_lacking(shared, needs).await? {
-                continue;
+/// Looks for such jobs once per lease, until the node has stopped.
+pub(in crate::services::jobs) async fn watch(shared: Arc<Shared>) {
+    let lease = Duration::from_millis(shared.cluster.card().lease_ms);
+    let mut deadlines = Deadlines::new();
+    let mut next = Duration::ZERO;
+    while !shared.node.has_ended() {
+        sleep(TICK).await;
+        if shared.clock.mono() >= next {
+            next = shared.clock.mono() + lease;
+            match round(&shared, &std::mem::take(&mut deadlines), lease).await {
+                Ok(current) => deadlines = current,
+                Err(problem) => debug!(%problem, "cannot look for jobs that no node can run"),
             }
-            let mut at = earlier.get(needs).copied().unwrap_or(later);
-            if at <= now {
-                overdue.push(needs.clone());
-                // Each round reads all of these jobs, and may ask the other nodes about each set of needs.
-                at = later + Duration::from_millis((jobs + unclaimed.len() as u64) * 20);
-            }
-            self.0.insert(needs.clone(), at);
         }
-        Ok(overdue)
     }
+}
+
+async fn round(shared: &Shared, earlier: &Deadlines, lease: Duration) -> Result<Deadlines, UserError> {
+    let cluster = &shared.cluster;
+    let mut deadlines = Deadlines::new();
+    let now = shared.clock.now();
+    let is_any_due = cluster.polls().borrow().next_wake.is_some_and(|at| at <= now);
+    if !is_any_due || !cluster.is_leader() || !cluster.is_trusted() {
+        return Ok(deadlines);
+    }
+    let unclaimed = cluster.coordinator().unclaimed(now).await?;
+    let later = shared.clock.mono() + lease * GRACE_LEASES;
+    for needs in met_by_none(shared, unclaimed.keys(), lease).await? {
+        let mut at = earlier.get(needs).copied().unwrap_or(later);
+        if at <= shared.clock.mono() {
+            for row in cluster.coordinator().unclaimed_with(needs.clone(), now).await? {
+                if let Err(problem) = pause(shared, &row).await {
+                    warn!(job_id = %row.job_id, %problem, "cannot pause a job that no node can run");
+                }
+            }
+            // Each time, all of these jobs are read.
+            at = later + Duration::from_millis(unclaimed[needs] * 20);
+        }
+        deadlines.insert(needs.clone(), at);
+    }
+    Ok(deadlines)
+}
+
+/// Returns the sets of needs that no node meets. Cards list no paths, so the nodes that may have one are asked.
+async fn met_by_none<'a>(
+    shared: &Shared,
+    sets: impl Iterator<Item = &'a Resources>,
+    patience: Duration,
+) -> Result<BTreeSet<&'a Resources>, UserError> {
+    let mut lacking = BTreeSet::new();
+    let mut candidates = BTreeMap::<_, Vec<_>>::new();
+    for needs in sets {
+        if is_lacking(shared, needs).await? {
+            lacking.insert(needs);
+            let mut listed = resources(needs);
+            listed.retain(|need| !need.starts_with("path:") && !need.starts_with("script:/"));
+            for node_id in shared.peers_with(&listed) {
+                candidates.entry(node_id).or_default().push(needs);
+            }
+        }
+    }
+    for (node_id, sets) in candidates {
+        let asked: Resources = sets.iter().copied().flat_map(resources).collect();
+        let reply = timeout(patience, shared.cluster.ask(node_id, peers::UNMET, &asked)).await;
+        let unmet = reply.ok().and_then(Result::ok).unwrap_or_else(|| {
+            warn!(%node_id, "the node has not said whether it has the paths of unclaimed jobs; assuming that it has");
+            Resources::new()
+        });
+        for needs in sets.into_iter().filter(|needs| needs.is_disjoint(&unmet)) {
+            lacking.remove(needs);
+        }
+    }
+    Ok(lacking)
 }
 
 fn resources(needs: &Resources) -> Resources {
@@ -62,36 +108,7 @@ async fn is_lacking(shared: &Shared, needs: &Resources) -> Result<bool, UserErro
     Ok(!shared.places.is_closed() && !shared.lacking(&resources(needs)).await?.is_empty())
 }
 
-/// Whether another node may only be too busy for a job. Cards list no paths, so the nodes are asked.
-async fn may_run_elsewhere(shared: &Shared, needs: &Resources) -> bool {
-    let needs = resources(needs);
-    let mut listed = needs.clone();
-    listed.retain(|need| !need.starts_with("path:") && !need.starts_with("script:/"));
-    for node_id in shared.peers_with(&listed) {
-        let unmet = shared.cluster.ask::<_, Resources>(node_id, peers::UNMET, &needs);
-        // A node that does not reply is asked again in the next round.
-        if unmet.await.unwrap_or_default().is_empty() {
-            return true;
-        }
-    }
-    false
-}
-
-/// Pauses the unclaimed jobs that have these needs, unless they are paused for that already.
-pub(super) async fn pause_all(shared: Arc<Shared>, needs: Resources) {
-    if may_run_elsewhere(&shared, &needs).await {
-        return;
-    }
-    let coordinator = shared.cluster.coordinator();
-    // The next round makes up for a failed one.
-    let rows = coordinator.unclaimed_with(needs, shared.clock.now()).await;
-    for row in rows.unwrap_or_default() {
-        if let Err(problem) = pause(&shared, &row).await {
-            warn!(job_id = %row.job_id, %problem, "cannot pause a job that no node can run");
-        }
-    }
-}
-
+/// Pauses an unclaimed job, unless it is paused for its needs already.
 async fn pause(shared: &Shared, listed: &Assignment) -> Result<(), UserError> {
     let job_id = listed.job_id;
     let is_new = |job: &JobRow| shared.is_due(job) && job.detail.as_deref() != Some(STRANDED);
