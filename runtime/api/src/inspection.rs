@@ -1,9 +1,10 @@
 //! Routes for viewing: the caller, the daemon's activity, and views assembled from the rows of jobs.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 use std::sync::Arc;
 
-use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::id::{JobId, TaskId, TenantId};
 use anthill_contracts::knowledge::report::Reach;
 use anthill_contracts::ports::colony::ColonyGate;
 use anthill_contracts::ports::identity::Role;
@@ -169,7 +170,23 @@ async fn tree(
 async fn team(session: Session, InPath(at): InPath<JobPath>) -> Answer<Vec<TeamMember>> {
     const TASKS_MAX: u64 = 2000;
     let jobs = &*session.colony.jobs;
-    let tasks = jobs.tasks_at(at.job_id, 0..TASKS_MAX).await?;
+    let mut tasks = jobs.tasks_at(at.job_id, 0..TASKS_MAX).await?;
+    // The tasks of a map become known after those of later nodes.
+    let plan = jobs.plan(at.job_id).await?;
+    let positions: BTreeMap<&String, usize> = plan.iter().map(|node| &node.id).zip(1..).collect();
+    let unplanned = |task_id| {
+        if task_id == TaskId::planning(at.job_id) {
+            0
+        } else {
+            usize::MAX
+        }
+    };
+    tasks.sort_by_cached_key(|task| {
+        positions
+            .get(&task.node)
+            .copied()
+            .unwrap_or_else(|| unplanned(task.task_id))
+    });
     Ok(Json(TeamMember::all(jobs, at.job_id, tasks).await?))
 }
 

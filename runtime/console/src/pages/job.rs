@@ -118,7 +118,7 @@ fn comparison(comparison: &Comparison) -> Markup {
     let differences = html! { @for difference in &comparison.different {
         tr {
             th scope="row" { (difference.subject.as_str()) @if let Some(part) = &difference.part { " " span.muted { (part) } } }
-            @for value in &difference.values { td.text { @match value.as_ref().filter(|value| !value.is_empty()) { Some(value) => (value), None => span.muted { "none" } } } }
+            @for value in &difference.values { td.text { @match value.as_ref().filter(|value| !value.is_empty()) { Some(value) => @if value.len() > 400 { (crate::widgets::text(value)) } @else { (value) }, None => span.muted { "none" } } } }
         }
     } };
     let equal: Vec<&str> = comparison.equal.iter().map(|subject| subject.as_str()).collect();

@@ -15,9 +15,6 @@ use super::{graph, rerun, transcript};
 use crate::visit::Visit;
 use crate::widgets::{cost, empty, is_answerable, loaded, reasons, score, section, stats, table};
 
-/// Maximum number of agents that the supervision tree lists for one node.
-const AGENTS_MAX: usize = 5;
-
 /// The width of the timeline in its own units.
 const SCALE: u64 = 1000;
 
@@ -144,16 +141,8 @@ fn supervision(visit: &Visit, job: &JobRow, tree: &Tree) -> Markup {
             ul { li {
                 "Lead " small.muted { "epoch " (job.epoch) @if job.epoch > 1 { ": each resume, restart or takeover starts a new one" } }
                 ul { @for totals in &tree.nodes { li {
-                    @let agents: Vec<&TaskRow> = tree.tasks.iter().filter(|task| task.node == totals.node && task.attempt > 0).collect();
                     strong { (totals.node) } " " small.muted { (counted(totals.tasks, "task")) ", " (count(totals.running)) " running" } " "
                     @if totals.restarts > 0 { a href={ (visit.changed(&visit.path, &[("node", &totals.node), ("only", "restarted"), ("from", "")])) "#timeline" } { (restarts(totals.restarts)) } }
-                    @if !agents.is_empty() { ul {
-                        @for task in agents.iter().take(AGENTS_MAX) {
-                            li { (task_link(job, task)) " " small.muted { (task.role.as_deref().unwrap_or_default()) } " " (state(task)) " " (restarts(u64::from(task.attempt - 1))) }
-                        }
-                        @let more = totals.tasks.saturating_sub(agents.len().min(AGENTS_MAX) as u64);
-                        @if more > 0 { li.muted { "and " (count(more)) " more" } }
-                    } }
                 } } }
             } }
         } }
