@@ -83,7 +83,7 @@ pub use prices::PricesCommand;
 pub use tenant::TenantCommand;
 pub use verdict::{Verdict, VerdictArguments};
 
-/// A runtime for fleets of language-model agents.
+/// A runtime for supervised teams of language-model agents.
 ///
 /// `anthill run job.toml` runs one job and stores its journal in the data directory. `anthill serve` starts a daemon
 /// that runs jobs for many clients; while it is running, other commands send their work to it.
