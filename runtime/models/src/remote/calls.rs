@@ -77,8 +77,8 @@ struct Building {
 
 impl Calls {
     /// Whether there are none.
-    pub(crate) const fn is_empty(&self) -> bool {
-        self.building.is_empty()
+    pub(crate) fn is_empty(&self) -> bool {
+        self.building.iter().all(Building::is_blank)
     }
 
     /// Returns the size of their names and arguments.
@@ -118,7 +118,7 @@ impl Calls {
         self.building.sort_by_key(|call| call.index);
         self.building
             .into_iter()
-            .filter(|call| !(call.name.is_empty() && call.args.is_empty() && call.id.is_empty()))
+            .filter(|call| !call.is_blank())
             .map(Building::finish)
             .collect()
     }
@@ -162,6 +162,11 @@ impl Building {
             _ => true,
         };
         piece.is_addressed() && same_name && same_args
+    }
+
+    /// Whether its pieces had no content, so that it is no call.
+    const fn is_blank(&self) -> bool {
+        self.name.is_empty() && self.args.is_empty() && self.id.is_empty()
     }
 
     fn is_whole(&self) -> bool {

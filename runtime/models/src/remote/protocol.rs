@@ -132,7 +132,7 @@ impl Parts {
     }
 
     /// Returns the stop reason of a model that ended by itself. Some servers report a plain end beside tool calls.
-    pub(crate) const fn own_end(&self) -> StopReason {
+    pub(crate) fn own_end(&self) -> StopReason {
         if self.content.refused {
             StopReason::Refusal
         } else if self.calls.is_empty() {

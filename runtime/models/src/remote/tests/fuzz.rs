@@ -68,6 +68,13 @@ fn check<A: Assembly + Default>(bytes: &[u8]) {
 }
 
 #[test]
+fn an_empty_tool_call_beside_text_is_no_reason_to_stop_for_tools() {
+    let event = br#"data: {"choices":[{"delta":{"content":"Hi","tool_calls":[{}]},"finish_reason":"stop"}]}"#;
+    let (whole, _) = answer::<openai::Stream>(&[event, b"\n\n"]);
+    assert_eq!(whole.expect("an answer").stop, StopReason::End);
+}
+
+#[test]
 fn streams() {
     let samples = [
         include_str!("__fuzz__/streams/corpus/chat"),
