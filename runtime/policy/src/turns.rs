@@ -3,7 +3,7 @@
 //! A free place goes to the tenant that has had the least of all places for its weight since they became scarce. What counts
 //! is the time for which places are held: one turn may last a second and another one an hour, and a tenant with short
 //! turns would get next to nothing if turns were counted. While there are enough places each has what it wants, so nothing
-//! is owed from before; and a tenant that comes later begins level with the one whose turn is next. Within a tenant urgent
+//! is owed from before; and a tenant that comes later begins about level with the one whose turn is next. Within a tenant urgent
 //! claims come first, and each step of priority is worth some minutes of waiting, so that the others come as well. A claim
 //! that meets a limit of its own holds up no other one.
 //!
@@ -25,6 +25,10 @@ const STEP_OF_PRIORITY: Duration = Duration::from_mins(10);
 /// For how long each place that is held counts in advance. Without it a tenant with short turns would lose a place to one
 /// with long turns whenever it is a moment ahead, and get it back only at the end of a long one.
 const IN_ADVANCE: Duration = Duration::from_secs(10);
+
+/// The most that a tenant keeps of its unused share, against one that holds places. Without it, a tenant that uses little
+/// would be level at each arrival, and could be behind after a single turn.
+const HEAD_START: Duration = Duration::from_secs(2);
 
 /// How many places there are.
 #[derive(Debug, Clone)]
@@ -237,7 +241,11 @@ impl<W> Queue<W> {
         } else {
             self.next(now)
         };
-        let level = next.map_or(Duration::ZERO, |(next, _)| self.tenants[&next].had);
+        let level = next.map_or(Duration::ZERO, |(next, _)| {
+            let next = &self.tenants[&next];
+            next.had
+                .saturating_sub(if next.held > 0 { HEAD_START } else { Duration::ZERO })
+        });
         self.number += 1;
         let ticket = Ticket {
             due: now + handicap(&claim),

@@ -331,3 +331,38 @@ fn a_tenant_that_holds_every_place_keeps_no_other_from_its_first() {
     assert!(end(1, 3).is_empty(), "it is not for a tenant that has others");
     assert_eq!(end(0, 4), [0]);
 }
+
+#[test]
+fn a_tenant_that_uses_less_than_its_share_gets_the_next_free_place() {
+    let of = |tenant: &str| Claim {
+        tenant: tenant.parse().expect("a tenant"),
+        scopes: Vec::new(),
+        priority: 1,
+    };
+    let mut queue = Queue::new(QueueLimits {
+        places: 4,
+        ..QueueLimits::default()
+    });
+    // The claims that hold places, by their end and their number. A claim's value is its length in milliseconds.
+    let mut running = BTreeMap::new();
+    for (number, (tenant, length)) in (0..3000).zip([("a", 300), ("b", 700), ("c", 500)].into_iter().cycle())
+    {
+        if queue.begin(&of(tenant), Duration::ZERO) {
+            running.insert((length, number), of(tenant));
+        } else {
+            queue.wait(of(tenant), length, Duration::ZERO);
+        }
+    }
+    let mut waits = false;
+    for number in 4..1000_u64 {
+        let ((now_ms, _), ended) = running.pop_first().expect("all places are held");
+        let now = Duration::from_millis(now_ms);
+        let (begun, length) = queue.end(&ended, now).pop().expect("claims wait");
+        assert_eq!(begun == of("quiet"), waits, "at {now:?}");
+        running.insert((now_ms + length + number * 7 % 23, number), begun);
+        waits = number == 50 || ended == of("quiet");
+        if waits {
+            queue.wait(of("quiet"), 500, now);
+        }
+    }
+}
