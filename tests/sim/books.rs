@@ -208,8 +208,15 @@ impl Books {
     /// What a task has left of its own share, which the job sets for steps and its node for anything.
     fn left_for(&self, task_id: TaskId, dimension: Dimension, job: &JobState) -> Option<u64> {
         let (_, node) = job.node_of(task_id)?;
-        let of_job = job.spec.as_ref().map(|spec| spec.work.steps_per_task_max);
-        let of_job = of_job.filter(|_| dimension == Dimension::Steps).map(u64::from);
+        let spec = job.spec.as_ref()?;
+        let per_task = Some(u64::from(spec.work.steps_per_task_max));
+        // A limit that equals the job's is raised with it.
+        let of_job = if spec.budget.steps == per_task {
+            self.limits.steps
+        } else {
+            per_task
+        };
+        let of_job = of_job.filter(|_| dimension == Dimension::Steps);
         let most = node.budget.get(dimension).into_iter().chain(of_job).min()?;
         let spent = self
             .spent_by

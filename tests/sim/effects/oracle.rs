@@ -394,9 +394,11 @@ impl World {
         ensure(!undone.is_undone, AT_MOST_ONCE, || {
             format!("{undone:?} is undone again")
         })?;
-        let mut later = effects[number + 1..]
-            .iter()
-            .filter(|effect| awaits_undo(effect) && !self.oracle.is_given_up(effect));
+        // An undo that was left in doubt may arrive after a person has had the work redone.
+        let is_of_redo = |write: &WriteRequest| write.run.reopened > 0 && write.sent_ms > request.sent_ms;
+        let mut later = effects[number + 1..].iter().filter(|effect| {
+            awaits_undo(effect) && !self.oracle.is_given_up(effect) && !is_of_redo(&effect.request)
+        });
         let skipped = later.find(|effect| self.oracle.precedes(&undone.request, &effect.request));
         ensure(skipped.is_none(), COMPENSATED, || {
             format!("{undone:?} is undone before {skipped:?}")

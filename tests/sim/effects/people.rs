@@ -137,9 +137,28 @@ impl World {
             return self.begin(Some(invalid), None);
         }
         if !has_ended && is_due {
-            return self.begin(None, None);
+            let gives_up = self.needs_lost_code();
+            self.begin(None, None)?;
+            if gives_up && let Some(shell) = &mut self.shell {
+                shell.is_stopped = true;
+                self.oracle.is_cancelled = true;
+                return self.feed(LeadInput::Cancel);
+            }
         }
         Ok(())
+    }
+
+    /// Whether the job has paused over an approved write that only a deviating program asks for, and none deviates any more.
+    fn needs_lost_code(&self) -> bool {
+        let job = &self.oracle.job;
+        let is_stray = |entry: &LedgerEntry| {
+            entry.state == CallState::Allowed
+                && entry.approval.is_some()
+                && read::<Value>(&self.store, entry.requested).is_ok_and(|args| args.get("other").is_some())
+        };
+        job.reason == Some(ReasonCode::Diverged)
+            && self.now_ms() >= self.scenario.calm_at_ms
+            && job.calls.entries().iter().any(is_stray)
     }
 
     fn draw_invalidation(&mut self) -> Invalidation {
