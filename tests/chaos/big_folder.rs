@@ -17,6 +17,9 @@ const MEMORY_KIB_MAX: u64 = 300 * 1024;
 const JOB: &str = "name = \"tree\"\ngoal = \"How do ants find a short path to their food?\"\n\
                    [[inputs]]\npath = \"tree\"\n";
 
+/// The one sentence that answers the goal. All others are random words.
+const ANSWER: &str = "Ants find a short path to their food by following the strongest trail.";
+
 const WORDS: &str = "ant trail pheromone colony nest forage food scout worker queen path bridge evaporation signal \
                      recruit search short long branch probability model experiment laboratory density traffic memory \
                      learning noise error robust flow feedback positive negative deposit rate decay concentration \
@@ -88,6 +91,7 @@ fn tree(place: &Workplace) {
         log.push_str(&author.paragraph());
         log.push_str("\n\n");
     }
+    log.push_str(ANSWER);
     place.write("tree/log.txt", log);
     let mut noise = vec![0; 200_000];
     author.dice.fill(&mut noise);
@@ -148,6 +152,7 @@ fn a_large_untidy_folder_is_read_in_little_memory() {
         assert!(told, "{path} is {reason}: {skipped}");
     }
     let brief = place.read("anthill-out/tree/brief.json");
+    assert!(brief.contains(ANSWER), "{brief}");
     assert!(!brief.contains("secret"), "links are not followed");
     check_quotations(&place, &serde_json::from_str(&brief).expect("a brief"));
 }

@@ -132,6 +132,16 @@ def test_messages_are_rendered_and_the_job_is_saved_as_an_eval(daemon, page):
     assert run.returncode == 0, run.stdout + run.stderr
 
 
+def test_tasks_are_listed_in_the_order_of_the_plan(daemon):
+    daemon.start()
+    daemon.run("run", str(ROOT / "examples/brief/job.toml")).check_returncode()
+    [job] = daemon.jobs()
+    nodes = [
+        member["task"]["node"] for member in daemon.api(f"jobs/{job['job_id']}/team")
+    ]
+    assert list(dict.fromkeys(nodes)) == ["documents", "read", "brief", "verify"]
+
+
 def test_spending_is_charted_by_day_model_and_bundle(daemon, page):
     job, key = plant(daemon)
     daemon.run("run", str(ROOT / "examples/brief/job.toml")).check_returncode()

@@ -72,6 +72,10 @@ async fn take_over(older_row: fn(FactRow) -> FactRow) {
         handle.conclude(report).await.expect("it is durable");
     }
     kill(cell).await;
+    // Evidence decays, so all lists are of one moment.
+    let moment = SystemClock::new().now().0 + 600_000;
+    let tenant = Origin::tenant_number(&TenantId::default());
+    let list = async |store: &MemoryKnowledge| report(store).await.base.list(tenant, moment);
     let known = list(&store).await;
     assert!(known.len() > 20, "{}", known.len());
     let kept = rows(&store).await;

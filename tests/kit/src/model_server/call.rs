@@ -120,11 +120,6 @@ impl Call {
         self.system().contains("You are a critic")
     }
 
-    /// Whether an agent with tools asks, as jobs of the shape `single` have one.
-    pub fn is_researcher(&self) -> bool {
-        self.system().contains("You are a researcher")
-    }
-
     /// Ids and texts of the outcomes of tools that the request brings back.
     pub fn tool_outcomes(&self) -> Vec<(String, String)> {
         let mut outcomes = Vec::new();
