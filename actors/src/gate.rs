@@ -207,13 +207,14 @@ impl Gate {
     }
 
     /// Waits until an agent may begin. Its turn is over when the answer is dropped.
-    pub async fn begin(&self, origin: &Origin) -> Result<Option<AgentTurn>, Box<Obstacle>> {
+    pub async fn begin(&self, origin: &Origin, needs_slot: bool) -> Result<Option<AgentTurn>, Box<Obstacle>> {
         let Some(parts) = &self.0 else { return Ok(None) };
         parts.disk.go_on(&origin.tenant).await?;
         let agent = parts.under_way.begin(origin.job_id, Activity::Agent);
         let _waits = parts.under_way.begin(origin.job_id, Activity::Wait);
         // A plain call waits only for its provider, so that calls cannot keep the agents of jobs waiting.
-        let turn = OptionFuture::from((!origin.job_id.is_call()).then(|| parts.turns.agent(origin)));
+        let needs_slot = needs_slot && !origin.job_id.is_call();
+        let turn = OptionFuture::from(needs_slot.then(|| parts.turns.agent(origin)));
         let waiting = parts.trust.after(turn);
         let turn = parts.holds.unless_held(origin, None, waiting).await?;
         Ok(Some(AgentTurn {

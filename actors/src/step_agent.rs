@@ -165,6 +165,11 @@ pub trait Behavior: Send + Sync {
         None
     }
 
+    /// Whether the agent waits for one of the node's agent slots.
+    fn needs_slot(&self, _ports: &AgentPorts) -> bool {
+        true
+    }
+
     /// Gathers what the first request needs, or finds that nothing need be asked.
     fn prepare<'a>(&'a self, ports: &'a AgentPorts) -> BoxFuture<'a, Result<Prepared, AgentFailure>>;
 

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
+use anthill_bundle::join::JOIN;
 use anthill_bundle::roles::ReadyRole;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::AgentFailure;
@@ -213,6 +214,17 @@ impl Behavior for WorkerBehavior {
             *self.listener.lock().unwrap_or_else(PoisonError::into_inner) = listener;
             Ok(())
         }))
+    }
+
+    /// The built-in join calls nothing. In the queue, a job whose work is done would wait for the agents of other jobs.
+    fn needs_slot(&self, ports: &AgentPorts) -> bool {
+        let role = self
+            .task
+            .node
+            .role
+            .as_ref()
+            .and_then(|name| ports.roles.get(name));
+        !role.is_some_and(|role| matches!(&role.spec.run, Run::Native(name) if name == JOIN))
     }
 
     fn prepare<'a>(&'a self, ports: &'a AgentPorts) -> BoxFuture<'a, Result<Prepared, AgentFailure>> {

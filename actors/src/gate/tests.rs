@@ -92,7 +92,7 @@ fn outlook(gate: &Gate, job: &JobRow) -> Outlook {
 #[tokio::test]
 async fn an_open_gate_lets_everything_pass() {
     let (gate, origin) = (Gate::open(), origin());
-    let turn = gate.begin(&origin).await;
+    let turn = gate.begin(&origin, true).await;
     assert!(matches!(turn, Ok(None)), "it has no turns");
     assert_eq!(gate.go_on(&origin, async { 7 }).await, Ok(7));
 }
@@ -104,7 +104,7 @@ async fn nothing_starts_while_the_lease_is_not_trusted() {
     trust.set(Duration::from_nanos(1));
     let (gate, _holds, _folder) = gate_with(TurnLimits::default(), trust.clone());
     let origin = origin();
-    let mut begin = pin!(gate.begin(&origin));
+    let mut begin = pin!(gate.begin(&origin, true));
     let mut call = pin!(gate.call(&origin, "read", async { ToolOutput::failure("called") }));
     let mut write = pin!(gate.write(&origin, "send", async {}, async {}));
     assert!(
@@ -146,8 +146,8 @@ async fn what_waits_for_its_turn_is_let_go_when_it_is_held_back() {
         ..TurnLimits::default()
     });
     let origin = origin();
-    let _first = gate.begin(&origin).await.expect("a place is free");
-    let mut second = pin!(gate.begin(&origin));
+    let _first = gate.begin(&origin, true).await.expect("a place is free");
+    let mut second = pin!(gate.begin(&origin, true));
     assert!(poll!(&mut second).is_pending());
     holds.set(hold(Scope::All));
     let second = second.now_or_never().expect("it waits no longer");
@@ -232,8 +232,8 @@ async fn a_job_is_told_what_it_waits_for() {
         job_id: quiet.job_id,
         ..job_row()
     };
-    let _first = gate.begin(&loud).await.expect("a place is free");
-    let mut second = pin!(gate.begin(&quiet));
+    let _first = gate.begin(&loud, true).await.expect("a place is free");
+    let mut second = pin!(gate.begin(&quiet, true));
     assert!(poll!(&mut second).is_pending());
     let told = outlook(&gate, &job);
     assert!(told.hold.is_none() && told.requests.is_empty(), "{told:?}");

@@ -104,7 +104,7 @@ impl CallTask<'_> {
     /// Returns the reply, which may be a refusal. No reservation stays open.
     pub async fn make(mut self, mut question: Box<Question>) -> Result<Reply, Unanswered> {
         let _turn = tokio::select! {
-            begun = Box::pin(self.gate.begin(&self.origin)) => begun.map_err(Unanswered::Held)?,
+            begun = Box::pin(self.gate.begin(&self.origin, false)) => begun.map_err(Unanswered::Held)?,
             () = &mut self.stopped => return Err(Unanswered::Stopped),
         };
         let mut raw = question

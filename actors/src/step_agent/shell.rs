@@ -70,7 +70,7 @@ impl Actor for StepAgent {
                 if let Some(waiting) = craft.wait_for_worker(&ports, &origin) {
                     waiting.await?;
                 }
-                ports.gate.begin(&origin).await
+                ports.gate.begin(&origin, craft.needs_slot(&ports)).await
             };
             let begun = tokio::select! {
                 biased;

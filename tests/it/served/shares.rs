@@ -113,6 +113,27 @@ fn a_tenant_whose_work_hangs_keeps_no_other_from_going_on() {
 }
 
 #[test]
+fn the_built_in_join_obeys_holds_but_needs_no_slot() {
+    let script = "[[rules]]\nwhen = { prompt = \"loud\" }\nlatency = \"10m\"\n[[rules]]\ntext = \"done\"\n";
+    let served = served("agents_max = 1\n", script);
+    let submit = |tenant: &str| {
+        let key = served.key(tenant, "developer", tenant);
+        let reply = served.call(("POST", "/v1/jobs"), Some(&key), Some(&job(tenant, 2)));
+        assert_eq!(reply.status, 200, "{}", reply.text());
+    };
+    served.place.run(["pause", "role:join"]).ok();
+    submit("quiet");
+    wait_for("the tasks before the join", || {
+        (done(&served) == [0, 2]).then_some(())
+    });
+    submit("loud");
+    assert_eq!(agents_among(&served, 2), 1);
+    assert_eq!(done(&served), [0, 2]);
+    served.place.run(["resume", "role:join"]).ok();
+    wait_for("the join", || (done(&served) == [0, 3]).then_some(()));
+}
+
+#[test]
 fn the_number_of_jobs_at_once_changes_without_a_restart() {
     let served = served("jobs_max = 2\n", "[[rules]]\nlatency = \"10m\"\n");
     let (place, mut running, mut jobs_max) = (&served.place, Vec::new(), 2);
