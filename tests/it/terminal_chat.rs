@@ -175,6 +175,15 @@ fn a_key_continues_without_the_arguments_that_started_it() {
         );
     }
     assert_eq!(rig.model.calls()[3].user().matches("/hi").count(), 4);
+    for (flags, is_ignored) in [
+        ("", false),
+        ("bot", true),
+        ("--model fake/x", true),
+        ("--budget steps=9", true),
+    ] {
+        let shown = rig.piped(&format!("--key a {flags} 2>&1"));
+        assert_eq!(shown.contains("keeps its stored agent"), is_ignored, "{shown}");
+    }
     for (arguments, remedy) in [
         ("--key b", "name an AGENT"),
         ("plain.md --key c", "needs `--model"),

@@ -282,6 +282,19 @@ fn a_recorded_job_runs_as_an_eval() {
 }
 
 #[test]
+fn the_warning_counts_every_role_that_needs_a_workspace() {
+    let place = with_agent();
+    place.write(
+        "team/lead.md",
+        "---\ntools: []\nanthill:\n  delegates: [one, two]\n---\nLead.\n",
+    );
+    place.write("team/one.md", AGENT);
+    place.write("team/two.md", AGENT);
+    let run = place.run("run team --goal Edit. --model scripted/script.json".split_whitespace());
+    assert_has(&run.stderr(), &["and 1 other role can edit files"]);
+}
+
+#[test]
 fn only_a_job_with_a_workspace_edits() {
     let place = with_agent();
     assert_has(&run_agent(&place, "").stderr(), &["only with `--workspace`"]);

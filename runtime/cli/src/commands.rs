@@ -116,7 +116,7 @@ pub struct Common {
         hide_env_values = true
     )]
     pub data_dir: Option<PathBuf>,
-    /// Configuration file; config/anthill.toml lists every key
+    /// Configuration file; `anthill schema config` lists every key
     #[arg(
         long,
         global = true,

@@ -136,6 +136,10 @@ pub(super) fn chat(common: &Common, arguments: ChatArguments, console: &mut Cons
     connect::borrow_bundle(&setting, arguments.agent.as_deref())?;
     // Its error counts only for a new conversation.
     let spec = job_of(&arguments);
+    let has_settings = arguments.agent.is_some()
+        || arguments.model.is_some()
+        || !arguments.inputs.is_empty()
+        || !arguments.budget.is_empty();
     let tenant = tenant_of(arguments.agent.as_deref())?;
     let budget = job_file::raised_limits(&arguments.budget)?.unwrap_or_default();
     let key = if let Some(key) = arguments.key {
@@ -173,6 +177,11 @@ pub(super) fn chat(common: &Common, arguments: ChatArguments, console: &mut Cons
             };
             chat.catch_up().await?;
             let settings = chat.settings(&setting, spec, arguments.user).await?;
+            if settings.is_none() && has_settings {
+                notices::notice(
+                    "this conversation keeps its stored agent, model, inputs and budget; to change them, choose another `--key`",
+                );
+            }
             let exit = chat
                 .talk(settings.map(|settings| ConversationSettings { budget, ..settings }))
                 .await;
@@ -284,9 +293,6 @@ impl Chat<'_> {
                 "this conversation was not started for that `--user`: choose another `--key`",
             ));
         }
-        notices::notice(
-            "this conversation keeps its stored agent, model, inputs and budget; to change them, choose another `--key`",
-        );
         Ok(None)
     }
 

@@ -109,7 +109,7 @@ pub(super) fn init(
         }
         Template::Todo => {}
         Template::Worker => console.line(format!(
-            "\nInstall the SDK from a clone of anthill with `pip install ./runtime/sdk/python`.\n\
+            "\nInstall the `anthill_sdk` wheel of a release, or in a clone run `pip install ./runtime/sdk/python`.\n\
              Then start these here, each in its own terminal:\n  {}\n  python3 {}",
             common.call().command("serve"),
             call::path(&dir.join("worker.py"))

@@ -110,10 +110,15 @@ pub(super) fn warn_about_agents(spec: &JobSpec) {
     let Ok(roles) = bundles::of_job(spec) else { return };
     let asking = planner::asking(spec, &roles);
     let edits = |role| roles.bundle().needs_workspace(role);
-    match (&spec.workspace, asking.iter().find(|role| edits(&role.spec))) {
+    let mut editors = asking.iter().filter(|role| edits(&role.spec));
+    match (&spec.workspace, editors.next()) {
         (None, Some(role)) => notices::notice(&format!(
-            "warning: `{}` can edit files and run commands only with `--workspace`",
-            role.name
+            "warning: `{}`{} can edit files and run commands only with `--workspace`",
+            role.name,
+            match editors.count() {
+                0 => String::new(),
+                others => format!(" and {}", crate::words::counted(others as u64, "other role")),
+            }
         )),
         (Some(_), _) if !roles.bundle().roles.values().any(|role| edits(role)) => {
             notices::notice(
