@@ -24,7 +24,7 @@ pub(super) const FIRED: [Fired; 7] = [
     [
         "AnthillCollectionsFailed",
         "slow",
-        "a file blocks the directory of pushed bundles during garbage collection",
+        "a file blocks the directory of programs during garbage collection",
     ],
     [
         "AnthillNodeBehind",
@@ -142,9 +142,10 @@ fn a_slow_system_has_its_alerts() {
     let well = look();
 
     let [collections, behind, others @ ..] = FIRED;
-    let bundles = slow.place.path(".anthill/bundles");
-    fs::write(&bundles, "").expect("no bundle was pushed");
+    let programs = slow.place.path(".anthill/programs");
+    fs::write(&programs, "").expect("no program has run");
     wait_patiently(&prometheus, collections);
+    fs::remove_file(programs).expect("it is there");
     // More agents than are at work at once: the others ask what was learned when it is held up.
     begin_naps(mute, 100);
     let held_up = [
@@ -175,7 +176,6 @@ fn a_slow_system_has_its_alerts() {
         strace.interrupt();
         strace.end();
     }
-    fs::remove_file(bundles).expect("it is there");
     let alerts = FIRED.map(|[alert, instance, _]| [alert, instance]);
     stretched::wait_for_end(&prometheus, &alerts);
     let episode = Episode {
