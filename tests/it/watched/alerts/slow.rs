@@ -11,7 +11,7 @@ use anthill_kit::model_server::{ModelServer, Protocol};
 use anthill_kit::prometheus::{Prometheus, program};
 use anthill_kit::running::Running;
 use anthill_kit::stretched::{self, Episode};
-use anthill_kit::wait::wait_up_to;
+use anthill_kit::wait::{wait_for, wait_up_to};
 
 use super::Daemons;
 use super::every::{Fired, MINUTES, begin_naps, daemon, hand_in};
@@ -63,9 +63,6 @@ const SIGNALS: usize = 1500;
 /// Documents that a job reads at once.
 const DOCUMENTS: usize = 20;
 
-/// Jobs that read them. Two are enough most of the time.
-const READING_JOBS: usize = 6;
-
 /// Has each of these calls of the system meet a fault, in threads of a daemon whose names begin so, until it is interrupted.
 fn tamper(served: &Served, threads: &str, [calls, fault]: [&str; 2]) -> Running {
     let folder = format!("/proc/{}/task", served.process_id());
@@ -74,13 +71,18 @@ fn tamper(served: &Served, threads: &str, [calls, fault]: [&str; 2]) -> Running 
         .args(["-qq", "-o", "/dev/null"])
         .arg(format!("--trace={calls}"))
         .arg(format!("--inject={calls}:{fault}"));
+    let mut statuses = Vec::new();
     for thread in fs::read_dir(folder).expect("it runs").flatten() {
         let name = fs::read_to_string(thread.path().join("comm")).unwrap_or_default();
         if name.starts_with(threads) {
             command.arg("-p").arg(thread.file_name());
+            statuses.push(thread.path().join("status"));
         }
     }
-    Running::start(&mut command)
+    let strace = Running::start(&mut command);
+    let is_untraced = |status| fs::read_to_string(status).is_ok_and(|text| text.contains("TracerPid:\t0\n"));
+    wait_for("strace", || (!statuses.iter().any(is_untraced)).then_some(()));
+    strace
 }
 
 /// Has a daemon read many documents while it may begin no thread. Where the system has no room for one, it goes on with those that it
@@ -91,15 +93,20 @@ fn read_without_threads(barred: &Served) {
         barred.place.write(format!("docs/{number}.md"), text);
     }
     let strace = tamper(barred, "", ["clone3,clone", "error=EPERM"]);
-    for year in 0..READING_JOBS {
+    let mut year = 0;
+    // A lead crashes only if it needs a thread while none is idle.
+    wait_for("restarts of leads", || {
+        year += 1;
         // What an equal job has done would be taken over.
         let job = format!(
             "name = \"read\"\ngoal = \"What did ants find in year {year}?\"\n[[inputs]]\npath = \"docs\"\n"
         );
         barred.place.write("read.toml", job);
-        // Most of them end with their lead.
         barred.place.run(["run", "read.toml", "--quiet"]);
-    }
+        barred
+            .metric("anthill_supervisors_restarts_total")
+            .filter(|restarts| *restarts > 5.0)
+    });
     strace.interrupt();
     strace.end();
 }
