@@ -69,7 +69,6 @@ pub(crate) fn scan(
         bytes: 0,
         is_shared: false,
     };
-    scan.found.stamps.reserve(before.stamps.len());
     let root = Directory::open(root).map_err(|error| format!("expected a directory: {error}"))?;
     scan.directory(&root, "", rules)?;
     Ok(scan.found)
@@ -204,12 +203,7 @@ impl Scan<'_> {
                 .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         })?;
         self.is_shared = false;
-        // `append` rebuilds the whole map, so it pays only for a large part.
-        if other.found.tree.0.len() > self.found.tree.0.len() / 8 {
-            self.found.tree.0.append(&mut other.found.tree.0);
-        } else {
-            self.found.tree.0.extend(other.found.tree.0);
-        }
+        self.found.tree.0.extend(other.found.tree.0);
         self.found.stamps.extend(other.found.stamps);
         self.found.private.extend(other.found.private);
         self.bytes += other.bytes;
