@@ -32,6 +32,8 @@ CONFIG = """
 [telemetry]
 metrics_addr = "127.0.0.1:0"
 [serve]
+# Some workloads end with a leased task, which a stop would wait for.
+drain = "1s"
 listen = "127.0.0.1:0"
 requests_per_second_max = 100000
 connections_max = 5000

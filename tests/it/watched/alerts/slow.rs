@@ -16,7 +16,7 @@ use anthill_kit::wait::{wait_for, wait_up_to};
 use super::Daemons;
 use super::every::{Fired, MINUTES, begin_naps, daemon, hand_in};
 use crate::cli::workplace;
-use crate::served::fleet::{FLEET, join, plant};
+use crate::served::fleet::{FLEET, join, plant, wait_for_same_knowledge};
 use crate::served::rig::Served;
 
 /// As in [`super::every`].
@@ -183,6 +183,13 @@ fn a_slow_system_has_its_alerts() {
         strace.interrupt();
         strace.end();
     }
+    // An alert is also absent after a missed scrape, so its end does not show that the node has caught up.
+    let lagging = &daemons["behind"];
+    wait_for_same_knowledge(slow, lagging);
+    wait_for("no missing facts", || {
+        let missing = lagging.metric("anthill_actors_knowledge_missing_facts");
+        missing.filter(|missing| *missing < 1.0)
+    });
     let alerts = FIRED.map(|[alert, instance, _]| [alert, instance]);
     stretched::wait_for_end(&prometheus, &alerts);
     let episode = Episode {
