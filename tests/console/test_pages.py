@@ -133,9 +133,19 @@ def test_everything_that_needs_a_person_is_answered_on_a_phone(
     assert "400" in errors.pop()
     expect(cards[1].get_by_label("Arguments, as JSON")).to_have_value("{oops")
     cards[1].get_by_label("Arguments, as JSON").fill('{"amount": 55}')
+
+    # A late response neither takes the focus from the next card nor moves it.
+    held = []
+    page.route("**", lambda route: held.append(route), times=1)
     button(cards[1], "Approve with changes").click()
     cards[2].get_by_text("Deny", exact=True).click()
-    cards[2].get_by_label("Reason").fill("Too much.")
+    reason = cards[2].get_by_label("Reason")
+    reason.fill("Too much.")
+    height = cards[1].bounding_box()["height"]
+    wait_for(lambda: page.title() and held)[0].continue_()
+    expect(cards[1].locator("[aria-busy]")).to_have_count(0)
+    expect(reason).to_be_focused()
+    assert cards[1].bounding_box()["height"] == height
     page.keyboard.press("Enter")
     page.get_by_label("It took effect", exact=True).check()
     button(page, "Resolve").click()

@@ -113,7 +113,8 @@ async function send(form, submitter) {
     // Other cards may hold typed text, so the page is not reloaded.
     retire(card);
     card.tabIndex = -1;
-    card.focus({ preventScroll: true });
+    // The user may be typing in another card by now.
+    if (document.activeElement === document.body || card.contains(document.activeElement)) card.focus({ preventScroll: true });
     showNotice();
   } else if (target.pathname + target.search === location.pathname + location.search) location.reload();
   else location.assign(target);
@@ -135,6 +136,8 @@ document.addEventListener("submit", async (event) => {
   event.preventDefault();
   if (form.ariaBusy) return;
   form.ariaBusy = "true";
+  // Removing the previous problem on the response would move the button that the user presses next.
+  report(form);
   const problem = await send(form, event.submitter).catch(() => "The daemon did not respond. Check whether the change took effect, then retry.");
   form.ariaBusy = null;
   report(form, problem)?.scrollIntoView({ block: "nearest" });
