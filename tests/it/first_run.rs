@@ -4,6 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use anthill_kit::cli::Workplace;
+use anthill_kit::model_server::ModelServer;
 use serde_json::Value;
 
 use crate::cli::workplace;
@@ -84,6 +85,24 @@ fn a_configuration_that_was_not_loaded_is_named_where_it_would_have_helped() {
     assert_eq!(hints(), [true, false, false]);
     let loaded = place.run(run.iter().chain(&["--config", "anthill.toml"]));
     assert!(!loaded.refused(5, "AH0301").contains("was not loaded"));
+}
+
+#[test]
+fn the_explanation_of_an_unknown_provider_declares_one() {
+    let place = workplace();
+    let explanation = place.run(["explain", "AH0301"]).ok();
+    let example: Vec<&str> = explanation
+        .lines()
+        .filter(|line| line.starts_with("    "))
+        .collect();
+    let model = ModelServer::honest();
+    let config = example.join("\n");
+    let (start, _) = config.split_once("http://").expect("the example ends with a URL");
+    place.write("local.toml", format!("{start}{}/v1\"", model.url()));
+    place.write("notes/ants.md", NOTE);
+    let run = "run --input notes --model local/small --config local.toml --goal";
+    place.run(run.split(' ').chain([GOAL])).ok();
+    assert!(!model.calls().is_empty());
 }
 
 #[test]

@@ -114,23 +114,25 @@ fn a_tenant_whose_work_hangs_keeps_no_other_from_going_on() {
 
 #[test]
 fn the_built_in_join_obeys_holds_but_needs_no_slot() {
-    let script = "[[rules]]\nwhen = { prompt = \"loud\" }\nlatency = \"10m\"\n[[rules]]\ntext = \"done\"\n";
-    let served = served("agents_max = 1\n", script);
-    let submit = |tenant: &str| {
-        let key = served.key(tenant, "developer", tenant);
-        let reply = served.call(("POST", "/v1/jobs"), Some(&key), Some(&job(tenant, 2)));
-        assert_eq!(reply.status, 200, "{}", reply.text());
-    };
-    served.place.run(["pause", "role:join"]).ok();
-    submit("quiet");
-    wait_for("the tasks before the join", || {
-        (done(&served) == [0, 2]).then_some(())
-    });
-    submit("loud");
-    assert_eq!(agents_among(&served, 2), 1);
-    assert_eq!(done(&served), [0, 2]);
-    served.place.run(["resume", "role:join"]).ok();
-    wait_for("the join", || (done(&served) == [0, 3]).then_some(()));
+    let script = "[[rules]]\nwhen = { prompt = \"hangs\" }\nlatency = \"10m\"\n[[rules]]\ntext = \"done\"\n";
+    for (table, slot_holder) in [("", "loud"), ("[serve.tenants.quiet]\n", "quiet")] {
+        let served = served(&format!("{table}agents_max = 1\n"), script);
+        let submit = |name: &str, tenant: &str| {
+            let key = served.key(name, "developer", tenant);
+            let reply = served.call(("POST", "/v1/jobs"), Some(&key), Some(&job(name, 2)));
+            assert_eq!(reply.status, 200, "{}", reply.text());
+        };
+        served.place.run(["pause", "role:join"]).ok();
+        submit("ends", "quiet");
+        wait_for("the tasks before the join", || {
+            (done(&served) == [0, 2]).then_some(())
+        });
+        submit("hangs", slot_holder);
+        assert_eq!(agents_among(&served, 2), 1);
+        assert_eq!(done(&served), [0, 2]);
+        served.place.run(["resume", "role:join"]).ok();
+        wait_for("the join", || (done(&served) == [0, 3]).then_some(()));
+    }
 }
 
 #[test]
