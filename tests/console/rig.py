@@ -242,3 +242,4 @@ def sign_in(page: Page, url: str, key: str) -> None:
     page.get_by_label("API key").fill(key)
     page.get_by_role("button", name="Sign in", exact=True).click()
     page.get_by_role("navigation", name="Sections").wait_for()
+    page.wait_for_load_state()

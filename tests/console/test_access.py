@@ -284,9 +284,11 @@ def test_an_access_token_is_used_and_renewed(daemon, page):
     daemon.start(config + 'authorization_code = "viewer"')
     page.goto(f"{daemon.url}/console/sign-in?provider=corp")
     expect(page.locator(".account")).to_contain_text("viewer")
+    # The open page's stream would start a renewal of its own.
+    page.goto("about:blank")
     daemon.configure(config + 'refresh_token = "developer"')
     daemon.run("reload").check_returncode()
-    page.reload()
+    page.goto(f"{daemon.url}/console/")
     expect(page.locator(".account")).to_contain_text("developer")
     assert issued[1:] == ["authorization_code", "refresh_token"]
     server.shutdown()

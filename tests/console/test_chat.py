@@ -215,8 +215,10 @@ def test_the_console_lists_reads_sends_and_deletes(daemon, page):
     )
     sign_in(page, f"{daemon.url}/console/conversations?tenant=web", daemon.admin)
     page.get_by_role("link", name=name).click()
+    page.wait_for_load_state()
     page.get_by_label("Message").fill("Two")
-    page.get_by_role("button", name="Send").click()
+    with page.expect_event("load"):
+        page.get_by_role("button", name="Send").click()
     expect(page.get_by_text("<i>Hello</i>")).to_have_count(2)
     page.get_by_text("Delete…").click()
     page.get_by_role("button", name="Delete").click()

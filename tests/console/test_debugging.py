@@ -48,10 +48,12 @@ def test_a_tool_failure_is_one_click_from_the_list_and_can_be_run_again(daemon, 
     page.goto(task)
     page.get_by_text("Retry…").click()
     page.get_by_label("What was wrong").fill("The stock was not counted.")
-    button(page, "Retry the task").click()
+    with page.expect_event("load"):
+        button(page, "Retry the task").click()
     wait_for(lambda: len(daemon.api(f"jobs/{job}/steps")["rows"]) == 6)
     expect(page.locator("#transcript")).to_contain_text("The stock was not counted.")
 
+    page.goto("about:blank")
     page.context.clear_cookies()
     sign_in(page, task, daemon.key(role="viewer"))
     expect(page.locator("main button, main summary.button")).to_have_count(0)

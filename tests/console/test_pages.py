@@ -70,6 +70,7 @@ def test_a_verdict_on_a_task_and_on_its_job(daemon, page):
     job = f"{daemon.url}/console/jobs/{daemon.jobs()[0]['job_id']}"
     sign_in(page, job, daemon.admin)
     page.locator("#timeline").get_by_role("link", name="rows · ").first.click()
+    page.wait_for_load_state()
     page.get_by_label("Right answer").fill("stations")
     button(page, "Bad").click()
     expect(page.get_by_text("for 1 task. Its lesson is stored.")).to_be_visible()
@@ -134,7 +135,7 @@ def test_everything_that_needs_a_person_is_answered_on_a_phone(
     expect(cards[1].get_by_label("Arguments, as JSON")).to_have_value("{oops")
     cards[1].get_by_label("Arguments, as JSON").fill('{"amount": 55}')
 
-    # A late response neither takes the focus from the next card nor moves it.
+    # A late success neither takes the focus from the next card nor moves it.
     held = []
     page.route("**", lambda route: held.append(route), times=1)
     button(cards[1], "Approve with changes").click()
@@ -146,6 +147,8 @@ def test_everything_that_needs_a_person_is_answered_on_a_phone(
     expect(cards[1].locator("[aria-busy]")).to_have_count(0)
     expect(reason).to_be_focused()
     assert cards[1].bounding_box()["height"] == height
+    label = "heading => getComputedStyle(heading, '::after').position"
+    assert cards[1].locator("h3").evaluate(label) == "absolute"
     page.keyboard.press("Enter")
     page.get_by_label("It took effect", exact=True).check()
     button(page, "Resolve").click()
@@ -178,6 +181,7 @@ def test_filters_live_in_the_url_and_bulk_actions_keep_their_count(daemon, page)
     expect(page).to_have_url(re.compile("search=ALPHA&state=paused"))
     expect(page.locator("tbody tr")).to_have_count(2)
     page.get_by_role("link", name="Cancel matching…").click()
+    page.wait_for_load_state()
     late = daemon.submit(ask(), key=key, name="alpha")
     button(page, "Cancel 2 jobs").click()
     expect(page.locator("#notice")).to_have_text("Cancelled 2 jobs.")
@@ -351,7 +355,8 @@ def test_a_changed_source_is_not_shown_as_cited(daemon):
         daemon.api(f"jobs/{job}/citations/1")
 
 
-def test_an_edit_that_the_policy_denies_is_reported(daemon, receiver, page):
+@pytest.mark.parametrize("is_held", [False, True])
+def test_an_edit_that_the_policy_denies_is_reported(daemon, receiver, page, is_held):
     rule = '\n[[rules]]\nname = "huge"\nwhen = "args.amount > 500"\ndecision = "deny"'
     daemon.write("policy.toml", (daemon.place / "policy.toml").read_text() + rule)
     daemon.start()
@@ -359,8 +364,11 @@ def test_an_edit_that_the_policy_denies_is_reported(daemon, receiver, page):
     sign_in(page, f"{daemon.url}/console/", daemon.admin)
     page.get_by_text("Edit", exact=True).click()
     page.get_by_label("Arguments, as JSON").fill('{"amount": 900}')
+    if is_held:
+        daemon.run("pause", "tenant:web").check_returncode()
     button(page, "Approve with changes").click()
-    expect(page.locator("#notice")).to_contain_text("The policy denied the edited call")
+    notice = "not sent yet" if is_held else "The policy denied the edited call"
+    expect(page.locator("#notice")).to_contain_text(notice)
     assert receiver.requests == []
 
 
@@ -387,7 +395,9 @@ def test_a_rollout_is_watched_advanced_and_aborted(daemon, page):
     sign_in(page, f"{daemon.url}/console/rollouts", daemon.admin)
     expect(page.locator("[aria-current=step]")).to_have_text("shadow 100%")
     expect(page.locator("main")).to_contain_text("Pairs: 0")
-    button(page, "Advance now").click()
+    # A live update can show the change before the reload, which closes open sections.
+    with page.expect_event("load"):
+        button(page, "Advance now").click()
     expect(page.locator("[aria-current=step]")).to_have_text("10%")
     page.get_by_text("Abort…").click()
     page.get_by_label("Reason").fill("<b>too brief</b>")

@@ -186,11 +186,9 @@ fn budget(form: &Fields) -> Value {
 async fn change(api: &Api, path: &str, body: &Value, notice: &str) -> Result<String, UserError> {
     let response = api.post(path, body).await?;
     if body.get("arguments").is_some()
-        && let Some(why) = denial(api, &response).await
+        && let Some(notice) = policy_notice(api, &response).await
     {
-        return Ok(format!(
-            "The policy denied the edited call, so it was not sent: {why}"
-        ));
+        return Ok(notice);
     }
     let more = match response["warning"].as_str() {
         Some(warning) => format!(" Warning: {warning}"),
@@ -200,19 +198,25 @@ async fn change(api: &Api, path: &str, body: &Value, notice: &str) -> Result<Str
     Ok(format!("{notice}{more}"))
 }
 
-/// Returns why the policy has denied an edited call. It decides when the job resumes, so this waits for a moment.
-async fn denial(api: &Api, approved: &Value) -> Option<String> {
-    for _ in 0..20 {
+/// Returns a notice if the policy has denied an edited call, or has yet to decide. It decides when the job resumes, so this waits up to 5 s.
+async fn policy_notice(api: &Api, approved: &Value) -> Option<String> {
+    for _ in 0..50 {
         let call: CallView = api
             .get(&format!("effects/{}", approved["call_id"].as_str()?), &[])
             .await
             .ok()?;
-        if call.row.state != CallState::Allowed {
-            return (call.row.state == CallState::Denied).then_some(call.row.detail);
+        match call.row.state {
+            CallState::Allowed => tokio::time::sleep(Duration::from_millis(100)).await,
+            CallState::Denied => {
+                return Some(format!(
+                    "The policy denied the edited call, so it was not sent: {}",
+                    call.row.detail
+                ));
+            }
+            _ => return None,
         }
-        tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    None
+    Some("Approved, but not sent yet. The policy checks your changes when the job resumes.".to_owned())
 }
 
 /// Parses a JSON object that a person has typed.
