@@ -200,13 +200,17 @@ impl Course {
         rollout.stage_jobs >= rollout.stage_jobs_needed && !rollout.is_at_end() && !rollout.is_in_doubt()
     }
 
-    /// Starts to wait for a stage's open jobs, if enough have started. `of_candidate` is how many of them run on the candidate.
-    pub fn close(&mut self, mut open: Vec<JobId>, of_candidate: usize, now: Timestamp) {
+    /// Starts to wait for a stage's open jobs, given with the times of their submission, if enough have started. `of_candidate` is how
+    /// many of them run on the candidate.
+    pub fn close(&mut self, open: &[(Timestamp, JobId)], of_candidate: usize, now: Timestamp) {
         let started = self.rollout.stage_jobs as usize + of_candidate;
         let is_due =
             self.is_full() || (of_candidate > 0 && started >= self.rollout.stage_jobs_needed as usize);
         if is_due && self.closing.is_none() {
-            self.awaited_until = now;
+            // A job that was submitted just before `now` may not be listed yet, and belongs to the next wait.
+            let ends = open.iter().map(|(at, _)| now.min(Timestamp(at.0 + 1)));
+            self.awaited_until = ends.fold(self.awaited_until, Timestamp::max);
+            let mut open: Vec<JobId> = open.iter().map(|(_, job_id)| *job_id).collect();
             open.retain(|job_id| !self.counted.contains(job_id));
             self.rollout.awaited_jobs = open.len();
             let deadline = Timestamp(now.0.saturating_add(self.rollout.wait.0));

@@ -207,7 +207,12 @@ fn stages_advance_by_themselves_except_the_shadow_and_a_job_counts_once() {
     course.observe(id(1), trial, job);
     assert_eq!((course.rollout.stage, course.rollout.stage_jobs), (1, 1));
     course.observe(id(2), trial, job);
-    course.close(vec![id(2), id(4)], 1, Timestamp(0));
+    course.close(&[(Timestamp(2), id(2)), (Timestamp(4), id(4))], 1, Timestamp(9));
+    assert_eq!(
+        course.awaited_until,
+        Timestamp(5),
+        "a later job was not listed yet"
+    );
     course.conclude();
     assert_eq!((course.rollout.stage, course.rollout.awaited_jobs), (1, 1));
     course.observe(id(4), trial, job);
@@ -257,7 +262,7 @@ fn the_first_tenants_are_compared_with_their_earlier_jobs() {
                 );
             }
         }
-        course.close(Vec::new(), 0, Timestamp(0));
+        course.close(&[], 0, Timestamp(0));
         course.conclude();
         assert_eq!(
             (course.rollout.state, course.rollout.stage),

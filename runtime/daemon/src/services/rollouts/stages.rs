@@ -83,15 +83,21 @@ impl Rollouts {
                     .await?
                     .iter()
                     .filter(is_awaited)
-                    .map(|job| (job.job_id, trial_of(job).is_some_and(|trial| trial.is_candidate))),
+                    .map(|job| {
+                        (
+                            (job.submitted_at, job.job_id),
+                            trial_of(job).is_some_and(|trial| trial.is_candidate),
+                        )
+                    }),
             );
         }
         open.sort_unstable();
+        open.dedup();
         let of_candidate = open.iter().filter(|(_, is_candidate)| *is_candidate).count();
-        let open: Vec<JobId> = open.iter().take(AWAITED_MAX).map(|(job_id, _)| *job_id).collect();
+        let open: Vec<_> = open.iter().take(AWAITED_MAX).map(|(job, _)| *job).collect();
         let closing = self.change_course(subject, |stored| {
             if place(stored) == place(course) {
-                stored.close(open.clone(), of_candidate, now);
+                stored.close(&open, of_candidate, now);
             }
         });
         closing.await
