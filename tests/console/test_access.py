@@ -242,6 +242,8 @@ def test_the_console_can_be_switched_off(daemon):
 
 def test_an_access_token_is_used_and_renewed(daemon, page):
     key, issued = RSAKey.generate_key(2048, {"kid": "a"}), []
+    renewing = threading.Event()
+    dropped = threading.Event()
 
     @Request.application
     def provider(request):
@@ -257,6 +259,10 @@ def test_an_access_token_is_used_and_renewed(daemon, page):
         }
         if request.path == "/token":
             issued.append(request.form["grant_type"])
+            if issued[-1] == "refresh_token":
+                renewing.set()
+                dropped.wait(60)
+                time.sleep(0.5)
             # Only the second token has the group that the reload below asks for.
             claims = {
                 "iss": url,
@@ -284,10 +290,13 @@ def test_an_access_token_is_used_and_renewed(daemon, page):
     daemon.start(config + 'authorization_code = "viewer"')
     page.goto(f"{daemon.url}/console/sign-in?provider=corp")
     expect(page.locator(".account")).to_contain_text("viewer")
-    # The open page's stream would start a renewal of its own.
-    page.goto("about:blank")
     daemon.configure(config + 'refresh_token = "developer"')
     daemon.run("reload").check_returncode()
+    # The page's requests start a renewal, and are dropped before it ends.
+    page.evaluate("void fetch(location)")
+    assert renewing.wait(60)
+    page.goto("about:blank")
+    dropped.set()
     page.goto(f"{daemon.url}/console/")
     expect(page.locator(".account")).to_contain_text("developer")
     assert issued[1:] == ["authorization_code", "refresh_token"]

@@ -201,10 +201,10 @@ async fn change(api: &Api, path: &str, body: &Value, notice: &str) -> Result<Str
 /// Returns a notice if the policy has denied an edited call, or has yet to decide. It decides when the job resumes, so this waits up to 5 s.
 async fn policy_notice(api: &Api, approved: &Value) -> Option<String> {
     for _ in 0..50 {
-        let call: CallView = api
-            .get(&format!("effects/{}", approved["call_id"].as_str()?), &[])
-            .await
-            .ok()?;
+        let path = format!("effects/{}", approved["call_id"].as_str()?);
+        let Ok(call): Result<CallView, _> = api.get(&path, &[]).await else {
+            return Some("Approved. Open the job to see whether the policy allows your changes.".to_owned());
+        };
         match call.row.state {
             CallState::Allowed => tokio::time::sleep(Duration::from_millis(100)).await,
             CallState::Denied => {

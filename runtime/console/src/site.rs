@@ -15,6 +15,8 @@ use axum::http::header::{ACCEPT, COOKIE, HOST, SET_COOKIE};
 use axum::http::{HeaderMap, HeaderName};
 use axum::response::{IntoResponse as _, Redirect, Response};
 use serde_json::json;
+use tokio::sync::Mutex;
+use tokio::task::JoinSet;
 
 /// Maximum size of a form without files: the largest arguments of a call, URL-encoded.
 const FORM_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -29,6 +31,9 @@ pub struct Console {
     pub vault: Arc<dyn Vault>,
     /// The clock by which sessions expire.
     pub clock: Arc<dyn Clock>,
+    /// The renewal of a token that is in progress. Some providers end the session if a refresh token is used twice, so renewals
+    /// run one at a time, and finish even if the browser drops its request.
+    pub renewal: Mutex<JoinSet<Result<(), UserError>>>,
 }
 
 /// The settings that may change while the daemon runs.

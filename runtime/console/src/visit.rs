@@ -5,7 +5,6 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::identity::Role;
 use maud::{Markup, html};
-use tokio::sync::Mutex;
 
 use crate::api::Api;
 use crate::oidc;
@@ -14,9 +13,6 @@ use crate::site::{Fields, Site, url};
 
 /// The name of the session's cookie.
 pub(crate) const SESSION: &str = "session";
-
-/// Held while a token is renewed. Some providers end the session if a refresh token is used twice.
-static RENEWING: Mutex<()> = Mutex::const_new(());
 
 pub(crate) struct Visit {
     pub(crate) api: Api,
@@ -103,7 +99,8 @@ impl Visit {
 }
 
 async fn identify(site: &Site, token: &str) -> Result<(Api, Identity), UserError> {
-    let (mut renewing, mut is_renewed) = (None, false);
+    let mut renewing = None;
+    let mut is_renewed = false;
     loop {
         let ended = || UserError::new(&codes::CALLER_UNKNOWN, "your session has ended: sign in again");
         let mut stored = site.console.find(Kind::Session, token).await?.ok_or_else(ended)?;
@@ -123,23 +120,34 @@ async fn identify(site: &Site, token: &str) -> Result<(Api, Identity), UserError
         if problem.code != &codes::CALLER_UNKNOWN || is_renewed {
             return Err(problem);
         }
-        if renewing.is_none() {
-            // Another request may have renewed it meanwhile.
-            renewing = Some(RENEWING.lock().await);
+        let Some(renewal) = &mut renewing else {
+            // Another request may have renewed it meanwhile, or left its renewal running.
+            let mut renewal = site.console.renewal.lock().await;
+            renewal.join_next().await;
+            renewing = Some(renewal);
             continue;
-        }
+        };
         is_renewed = true;
-        // If this fails, another node may have renewed it.
-        match oidc::renew(site, provider, refresh).await {
-            Ok(grant) => {
-                stored.grant = grant;
-                site.console.update(&stored).await?;
+        let site = site.clone();
+        let provider = provider.clone();
+        let refresh = refresh.clone();
+        renewal.spawn(async move {
+            // If this fails, another node may have renewed it.
+            match oidc::renew(&site, &provider, &refresh).await {
+                Ok(grant) => {
+                    stored.grant = grant;
+                    site.console.update(&stored).await?;
+                }
+                Err(problem) => tracing::info!(
+                    provider,
+                    problem = problem.message,
+                    "cannot renew a console session"
+                ),
             }
-            Err(problem) => tracing::info!(
-                provider,
-                problem = problem.message,
-                "cannot renew a console session"
-            ),
+            Ok(())
+        });
+        if let Some(Ok(saved)) = renewal.join_next().await {
+            saved?;
         }
     }
 }

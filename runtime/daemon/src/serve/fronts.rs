@@ -21,6 +21,7 @@ pub(super) fn all(ground: &Ground) -> Vec<Arc<dyn Front>> {
         control: Arc::clone(&ground.control) as _,
         vault: Arc::clone(&ground.vault),
         clock: Arc::clone(&ground.clock),
+        renewal: tokio::sync::Mutex::default(),
     };
     let incoming = Incoming {
         gate: Arc::new(ground.gate.clone()),
