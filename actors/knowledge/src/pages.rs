@@ -5,7 +5,7 @@ use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::knowledge::{KnowledgeError, KnowledgeStore, ReceiptRow};
 
 /// Receipts that are read, and removed, at once. Runs that wait for their own receipts come in between.
-const PAGE_ROWS: usize = 1000;
+const PAGE_ROWS: usize = 250;
 
 /// A walk over all receipts, the oldest first. It misses none that stays, whatever is removed meanwhile.
 pub(super) struct Pages<'a> {

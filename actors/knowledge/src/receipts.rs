@@ -4,9 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::knowledge::{KnowledgeBatch, KnowledgeError, KnowledgeStore, ReceiptRow};
+use anthill_contracts::ports::knowledge::{KnowledgeBatch, KnowledgeStore, ReceiptRow};
 
 use super::kept::receipt_of;
 use super::pages::Pages;
@@ -21,13 +22,13 @@ pub struct ReceiptExpiry {
 }
 
 /// Deletes the receipts that have expired or whose jobs are gone, or only counts them. Returns their number and bytes. A damaged
-/// or external receipt names no job, so only its age counts.
-pub async fn collect_receipts<F: Future<Output = bool>>(
+/// or external receipt names no job, so only its age counts. `gone_among` is asked once for each page.
+pub async fn collect_receipts<F: Future<Output = Result<BTreeSet<JobId>, UserError>>>(
     store: &dyn KnowledgeStore,
     expiry: &ReceiptExpiry,
-    is_gone: impl Fn(JobId) -> F,
+    gone_among: impl Fn(Vec<JobId>) -> F,
     dry_run: bool,
-) -> Result<(u64, u64), KnowledgeError> {
+) -> Result<(u64, u64), UserError> {
     let (mut pages, mut receipts, mut bytes) = (Pages::of(store), 0, 0);
     while let Some(page) = pages.next().await? {
         let mut of_jobs: BTreeMap<Option<JobId>, Vec<&ReceiptRow>> = BTreeMap::new();
@@ -38,10 +39,11 @@ pub async fn collect_receipts<F: Future<Output = bool>>(
             let job_id = of_job.map(|receipt| receipt.job_id);
             of_jobs.entry(job_id).or_default().push(row);
         }
+        let gone = gone_among(of_jobs.keys().flatten().copied().collect()).await?;
         let mut batch = KnowledgeBatch::default();
         for (job_id, mut rows) in of_jobs {
             match job_id {
-                Some(job_id) if is_gone(job_id).await => {}
+                Some(job_id) if gone.contains(&job_id) => {}
                 Some(job_id) if expiry.exempt.contains(&job_id) => continue,
                 _ => rows.retain(|row| row.at < expiry.before),
             }

@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::id::TenantId;
 use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::Clock;
-use anthill_contracts::ports::store::{JobRow, Store};
+use anthill_contracts::ports::store::{JobRow, Store, StoreError};
 use tokio::sync::Notify;
 
 use crate::metrics;
@@ -108,12 +108,6 @@ impl Disk {
         *lock(&self.quotas) = quotas;
     }
 
-    /// Whether any tenant has a quota.
-    pub fn has_quotas(&self) -> bool {
-        let quotas = lock(&self.quotas);
-        quotas.usual.is_some() || !quotas.tenants.is_empty()
-    }
-
     /// Asks for all sums anew: jobs were removed.
     pub async fn look_again(&self) {
         for tenant in self.tenants() {
@@ -134,13 +128,13 @@ impl Disk {
         }
     }
 
-    /// How many bytes of a tenant's ended jobs have to go, so that there is room for new ones, and what each of its jobs takes.
-    pub async fn surplus(&self, tenant: &TenantId) -> (u64, BTreeMap<JobId, u64>) {
+    /// How many bytes of a tenant's ended jobs have to go, so that there is room for new ones.
+    pub async fn surplus(&self, tenant: &TenantId) -> Result<u64, StoreError> {
         let Some(quota) = self.quota(tenant) else {
-            return (0, BTreeMap::new());
+            return Ok(0);
         };
-        let sizes = self.sizes(tenant).await;
-        (surplus(sizes.values().sum(), quota), sizes)
+        let (bytes, _) = self.store.total_size(tenant.clone()).await?;
+        Ok(surplus(bytes, quota))
     }
 
     /// How many bytes the jobs of a tenant take, and how many they may.
@@ -206,9 +200,8 @@ impl Disk {
 
     async fn look(&self, tenant: &TenantId) -> u64 {
         let at = self.clock.mono();
-        let sizes = self.sizes(tenant).await;
-        let bytes = sizes.values().sum();
-        let jobs = sizes.len() as u64;
+        // A sum that cannot be read refuses nothing: the store itself says when nothing can be written.
+        let (bytes, jobs) = self.store.total_size(tenant.clone()).await.unwrap_or_default();
         lock(&self.known).insert(tenant.clone(), Usage { at, bytes, jobs });
         bytes
     }
@@ -224,12 +217,6 @@ impl Disk {
         }
         usage.at = now;
         None
-    }
-
-    /// What each job of a tenant takes. Where that cannot be read nothing is refused for it: the store itself says when nothing
-    /// can be written.
-    async fn sizes(&self, tenant: &TenantId) -> BTreeMap<JobId, u64> {
-        self.store.sizes(tenant.clone()).await.unwrap_or_default()
     }
 }
 

@@ -352,10 +352,22 @@ impl Engine for PgStore {
         })
     }
 
-    fn job_ids(&self) -> Stored<'_, BTreeSet<JobId>> {
+    fn tenants(&self) -> Stored<'_, BTreeSet<TenantId>> {
         Box::pin(async move {
-            let sql = "SELECT job_id FROM anthill.journals WHERE seq > 0 UNION ALL TABLE anthill.unprojected";
+            let sql = "SELECT DISTINCT tenant FROM anthill.journals WHERE tenant IS NOT NULL";
             let rows = self.db.query(sql, &[]).await?;
+            Ok(rows
+                .iter()
+                .filter_map(|row| row.get::<_, &str>(0).parse().ok())
+                .collect())
+        })
+    }
+
+    fn without_journal(&self, jobs: Vec<JobId>) -> Stored<'_, BTreeSet<JobId>> {
+        Box::pin(async move {
+            let sql = "SELECT unnest($1) EXCEPT SELECT job_id FROM anthill.journals WHERE job_id = ANY ($1) AND seq > 0
+                       EXCEPT SELECT job_id FROM anthill.frames WHERE job_id = ANY ($1) AND seq = 1";
+            let rows = self.db.query(sql, &[&columns::column(&jobs, key)]).await?;
             rows.iter().map(|row| columns::job_id(row, 0)).collect()
         })
     }

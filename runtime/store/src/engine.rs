@@ -54,8 +54,11 @@ pub trait Engine: Store {
         Box::pin(async { Ok(()) })
     }
 
-    /// Returns the jobs that have a journal.
-    fn job_ids(&self) -> Stored<'_, BTreeSet<JobId>>;
+    /// Returns the tenants that have jobs. A tenant whose first job has just started may be missing.
+    fn tenants(&self) -> Stored<'_, BTreeSet<TenantId>>;
+
+    /// Returns those of these jobs that certainly have no journal. A new or damaged journal counts as one.
+    fn without_journal(&self, jobs: Vec<JobId>) -> Stored<'_, BTreeSet<JobId>>;
 }
 
 impl Engine for SqliteStore {
@@ -102,7 +105,11 @@ impl Engine for SqliteStore {
         self.take_changed()
     }
 
-    fn job_ids(&self) -> Stored<'_, BTreeSet<JobId>> {
-        Box::pin(self.job_ids())
+    fn tenants(&self) -> Stored<'_, BTreeSet<TenantId>> {
+        Box::pin(self.tenants())
+    }
+
+    fn without_journal(&self, jobs: Vec<JobId>) -> Stored<'_, BTreeSet<JobId>> {
+        Box::pin(self.without_journal(jobs))
     }
 }

@@ -305,6 +305,21 @@ impl SqliteStore {
         Ok(leases.iter().map(|lease| lease.job_id).collect())
     }
 
+    pub(crate) async fn tenants(&self) -> Result<BTreeSet<TenantId>, StoreError> {
+        self.readers.run(Reader::tenants).await
+    }
+
+    pub(crate) async fn without_journal(&self, jobs: Vec<JobId>) -> Result<BTreeSet<JobId>, StoreError> {
+        let reading = self.readers.run(move |reader| {
+            let is_missing = |job_id: &JobId| {
+                leases::load(&reader.journal, *job_id)
+                    .is_ok_and(|lease| lease.is_none_or(|lease| lease.head.last_seq == 0))
+            };
+            Ok(jobs.iter().copied().filter(is_missing).collect())
+        });
+        reading.await
+    }
+
     fn owner(&self) -> Result<&Owner, StoreError> {
         self.owner.as_ref().ok_or_else(|| StoreError::NotWritable {
             path: self.path.clone(),
@@ -661,6 +676,10 @@ impl ReadModels for SqliteStore {
 
     fn open_jobs(&self) -> BoxFuture<'_, Result<OpenJobs, StoreError>> {
         Box::pin(self.readers.run(Reader::open_jobs))
+    }
+
+    fn total_size(&self, tenant: TenantId) -> BoxFuture<'_, Result<(u64, u64), StoreError>> {
+        Box::pin(self.readers.run(move |reader| reader.total_size(&tenant)))
     }
 
     fn sizes(&self, tenant: TenantId) -> BoxFuture<'_, Result<BTreeMap<JobId, u64>, StoreError>> {

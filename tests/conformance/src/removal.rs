@@ -55,7 +55,10 @@ pub async fn each_job_has_its_size_until_it_is_removed(subject: Subject) {
         // A list waits until all that was written can be found.
         of.store.jobs(JobFilter::default()).await.expect("a read");
         let tenant = samples::spec("default").tenant;
-        of.store.sizes(tenant).await.expect("a read")
+        let sizes = of.store.sizes(tenant.clone()).await.expect("a read");
+        let total = (sizes.values().sum(), sizes.len() as u64);
+        assert_eq!(of.store.total_size(tenant).await, Ok(total));
+        sizes
     };
     let before = sizes(&subject).await;
     for (job_id, expected) in [
@@ -72,6 +75,7 @@ pub async fn each_job_has_its_size_until_it_is_removed(subject: Subject) {
     let left: Vec<JobId> = sizes(&subject).await.into_keys().collect();
     assert_eq!(left, [other, small]);
     let stranger = samples::spec("stranger").tenant;
+    assert_eq!(subject.store.total_size(stranger.clone()).await, Ok((0, 0)));
     assert_eq!(subject.store.sizes(stranger).await, Ok(BTreeMap::new()));
 }
 

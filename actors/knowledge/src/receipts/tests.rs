@@ -55,8 +55,13 @@ async fn the_receipts_of_a_job_that_is_gone_go_and_all_others_are_still_found() 
             let runs = exposed(&store, &[signal]).await.expect("they are read");
             runs.iter().map(|run| run.job_id).collect::<Vec<_>>()
         };
-        let is_gone = |job_id| ready(job_id == JobId::new(1, 0));
-        let expected = collect_receipts(&store, &ReceiptExpiry::default(), is_gone, true)
+        let gone_among = |jobs: Vec<JobId>| {
+            ready(Ok(jobs
+                .into_iter()
+                .filter(|job_id| *job_id == JobId::new(1, 0))
+                .collect()))
+        };
+        let expected = collect_receipts(&store, &ReceiptExpiry::default(), gone_among, true)
             .await
             .expect("they are read");
         assert_eq!(
@@ -65,7 +70,7 @@ async fn the_receipts_of_a_job_that_is_gone_go_and_all_others_are_still_found() 
             "{per_ms} a millisecond"
         );
         assert_eq!(
-            collect_receipts(&store, &ReceiptExpiry::default(), is_gone, false).await,
+            collect_receipts(&store, &ReceiptExpiry::default(), gone_among, false).await,
             Ok(expected)
         );
         assert_eq!(jobs().await, vec![JobId::new(1, 1); 1250]);
@@ -91,7 +96,7 @@ async fn old_receipts_expire_unless_their_job_is_exempt_and_damaged_ones_stop_no
         before: Timestamp(100),
         exempt: BTreeSet::from([exempt]),
     };
-    let collected = collect_receipts(&store, &expiry, |_| ready(false), false).await;
+    let collected = collect_receipts(&store, &expiry, |_| ready(Ok(BTreeSet::new())), false).await;
     assert_eq!(collected.map(|(receipts, _)| receipts), Ok(50 + 1));
     let runs = exposed(&store, &[signal]).await.expect("they are read");
     let of_exempt = runs.iter().filter(|run| run.job_id == exempt).count();

@@ -1,5 +1,6 @@
 //! Which jobs begin, go on and leave, by what their tenant takes.
 
+use anthill_contracts::id::JobId;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::ports::clock::SystemClock;
 use anthill_contracts::ports::store::{JobFilter, ReadModels as _};

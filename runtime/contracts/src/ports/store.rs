@@ -244,6 +244,16 @@ pub trait ReadModels: Close + Send + Sync {
 
     /// About how many bytes each job of a tenant takes on the disk. What has just changed may be missing here as well.
     fn sizes(&self, tenant: TenantId) -> BoxFuture<'_, Result<BTreeMap<JobId, u64>, StoreError>>;
+
+    /// Returns the sum of [`Self::sizes`], and their number.
+    fn total_size(&self, tenant: TenantId) -> BoxFuture<'_, Result<(u64, u64), StoreError>> {
+        let sizes = self.sizes(tenant);
+        Box::pin(async move {
+            sizes
+                .await
+                .map(|sizes| (sizes.values().sum(), sizes.len() as u64))
+        })
+    }
 }
 
 /// Numbers of jobs by tenant and by why they have paused; without a reason they run, or would if they had a lead.

@@ -15,9 +15,8 @@ use crate::services::jobs::{JobService, JobServiceArguments};
 use anthill_actors::gate::disk::Disk;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::id::JobId;
 use anthill_contracts::job::budget::Millis;
-use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::control::{
     AuditedControl, ControlChange, ControlRow, ControlSpace, ControlStore,
@@ -27,17 +26,18 @@ use anthill_contracts::ports::files::{FileFilter, FileKind, StoredFile};
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::knowledge::KnowledgeStore;
 use anthill_contracts::ports::operations::{AuditEntry, Collection, CollectionRequest};
-use anthill_contracts::ports::store::{JobFilter, JobStatus, Scrub, StoreError};
+use anthill_contracts::ports::store::{Scrub, StoreError};
 use anthill_knowledge::{KnowledgeHandle, ReceiptExpiry, collect_receipts};
 use anthill_programs::Host;
 use anthill_store::Engine;
 use anthill_supervisors::metrics;
+use candidates::{JobPages, Listed, Surpluses};
 use rounds::Rounds;
 use tokio::sync::Mutex;
 use tracing::{info, warn};
 
 use crate::bundles::LAID_OUT;
-use crate::config::{Config, LiveConfig, ServeConfig};
+use crate::config::{Config, LiveConfig};
 use crate::services::bundles::PushedBundles;
 use crate::services::cluster::Cluster;
 use crate::services::conversations::ConversationService;
@@ -47,6 +47,7 @@ use crate::services::{answers, rows};
 use crate::shares::Shares;
 use crate::{boot, words};
 
+mod candidates;
 mod erasure;
 mod leader;
 mod lessons;
@@ -63,7 +64,7 @@ const CALM_WAIT: Duration = Duration::from_hours(6);
 const ON_ITS_WAY: Millis = Millis(60 * 60 * 1000);
 
 /// Jobs that are read at once. A store with a damaged journal looks through all jobs for each page, and a row takes a few KB.
-const PAGE_ROWS: usize = 2_000;
+const PAGE_ROWS: usize = 500;
 
 /// The version of the record of a job that is kept: it is written once.
 const WRITTEN: u64 = 1;
@@ -144,19 +145,6 @@ impl Keeper {
     fn job_of(row: &str) -> Option<JobId> {
         row.split('/').next()?.parse().ok()
     }
-}
-
-/// A job as far as its age matters.
-struct Listed {
-    job_id: JobId,
-    tenant: TenantId,
-    seq: u64,
-    updated_at: Timestamp,
-    /// Whether a write is in doubt. The job's journal is the only record of that.
-    has_doubt: bool,
-    /// Whether it paused with a partial result.
-    is_partial: bool,
-    parent: Option<JobId>,
 }
 
 /// Why an ended job goes.
@@ -352,16 +340,10 @@ impl Collector {
         dry_run: bool,
     ) -> Result<(u64, u64), UserError> {
         let CollectorArguments { store, knowledge, .. } = &self.arguments;
-        // The journal is asked, for the tables may not know a new job yet. One that cannot be read keeps its receipts.
-        let known = &store.job_ids().await?;
-        let is_gone = |job_id| async move {
-            let is_empty = async || {
-                store
-                    .frames(job_id, 1, 1)
-                    .await
-                    .is_ok_and(|frames| frames.is_empty())
-            };
-            going.contains(&job_id) || (!known.contains(&job_id) && is_empty().await)
+        let gone_among = |jobs: Vec<JobId>| async move {
+            let mut gone = store.without_journal(jobs.clone()).await?;
+            gone.extend(jobs.into_iter().filter(|job_id| going.contains(job_id)));
+            Ok(gone)
         };
         // If a damaged record hides which jobs are kept, no receipt expires.
         let kept = self.kept().await;
@@ -372,7 +354,7 @@ impl Collector {
                 exempt: BTreeSet::from_iter(kept),
             },
         );
-        Ok(collect_receipts(&**knowledge, &expiry, is_gone, dry_run).await?)
+        collect_receipts(&**knowledge, &expiry, gone_among, dry_run).await
     }
 
     /// Keeps a job whatever its age, or lets go of it again.
@@ -432,7 +414,7 @@ impl Collector {
         (now, dry_run): (Timestamp, bool),
         collection: &mut Collection,
     ) -> Result<BTreeSet<JobId>, UserError> {
-        let CollectorArguments { jobs, disk, .. } = &self.arguments;
+        let CollectorArguments { store, jobs, .. } = &self.arguments;
         let serve = self.arguments.serve.now();
         // A dry run removes nothing, so one look at what is kept serves all jobs. With a damaged record each job is looked up.
         let kept = if dry_run { self.kept().await.ok() } else { None };
@@ -443,9 +425,14 @@ impl Collector {
         } else {
             self.teachers_with_origins().await?
         };
-        for (tenant, mut ended) in self.ended(&serve, now).await? {
+        let mut surpluses = self.surpluses().await.unwrap_or_else(|problem| {
+            warn!(%problem, "cannot read the sizes of jobs; only expired jobs are removed");
+            metrics::collection_failed();
+            Surpluses::new()
+        });
+        for (tenant, mut ended) in self.ended(&serve, &surpluses, now).await? {
             let keep = serve.tenant(&tenant).keep.unwrap_or(serve.keep.jobs);
-            let (mut surplus, mut sizes) = disk.surplus(&tenant).await;
+            let (mut surplus, mut sizes) = surpluses.remove(&tenant).unwrap_or_default();
             for (child, parent) in ended.iter().filter_map(|job| Some((job.job_id, job.parent?))) {
                 let bytes = sizes.remove(&child).unwrap_or_default();
                 *sizes.entry(parent).or_default() += bytes;
@@ -457,16 +444,15 @@ impl Collector {
                 updated_at,
                 is_partial,
                 parent,
-                ..
             } in ended
             {
                 let keep = serve.keep.partial.filter(|_| is_partial).unwrap_or(keep);
                 let age = Millis(now.0.saturating_sub(updated_at.0));
                 let cause = match parent {
                     // A child goes with its parent.
-                    Some(parent) => (gone.contains(&parent)
-                        || self.arguments.store.job(parent).await?.is_none())
-                    .then_some(Cause::Age),
+                    Some(parent) => {
+                        (gone.contains(&parent) || store.job(parent).await?.is_none()).then_some(Cause::Age)
+                    }
                     None => cause((age, keep), surplus),
                 };
                 let Some(cause) = cause else {
@@ -493,62 +479,6 @@ impl Collector {
         }
         collection.jobs = gone.len() as u64;
         Ok(gone)
-    }
-
-    /// Returns the jobs that may be deleted, by tenant: ended ones, and partial ones if they have a retention period.
-    async fn ended(
-        &self,
-        serve: &ServeConfig,
-        now: Timestamp,
-    ) -> Result<BTreeMap<TenantId, Vec<Listed>>, StoreError> {
-        let own = serve.tenants.values().filter_map(|tenant| tenant.keep);
-        let shortest = own.chain(serve.keep.partial).fold(serve.keep.jobs, Millis::min);
-        // An id begins with the time at which it was made, and no job has ended before. To make room, younger ones go as well.
-        let oldest = JobId::new(now.0.saturating_sub(shortest.0), 0);
-        let before = (!self.arguments.disk.has_quotas()).then_some(oldest);
-        let mut ended: BTreeMap<TenantId, Vec<Listed>> = BTreeMap::new();
-        let mut listed = self.listed(true, before).await?;
-        if serve.keep.partial.is_some() {
-            let open = self.listed(false, before).await?;
-            listed.extend(open.into_iter().filter(|job| job.is_partial));
-        }
-        for job in listed.into_iter().filter(|job| !job.has_doubt) {
-            ended.entry(job.tenant.clone()).or_default().push(job);
-        }
-        Ok(ended)
-    }
-
-    /// All jobs that have ended, or all that have not; of these only those that were made before `before`.
-    async fn listed(&self, has_ended: bool, before: Option<JobId>) -> Result<Vec<Listed>, StoreError> {
-        let mut listed = Vec::new();
-        for state in JobStatus::ALL {
-            if state.is_terminal() != has_ended {
-                continue;
-            }
-            let mut filter = JobFilter {
-                state: Some(state),
-                before,
-                rows_max: PAGE_ROWS,
-                ..JobFilter::default()
-            };
-            loop {
-                let page = self.arguments.store.jobs(filter.clone()).await?;
-                let Some(last) = page.last() else { break };
-                filter.before = Some(last.job_id);
-                listed.extend(page.into_iter().map(|job| Listed {
-                    job_id: job.job_id,
-                    is_partial: job.code() == Some(&codes::JOB_PARTIAL)
-                        || (job.status == JobStatus::Paused
-                            && job.reason.is_some_and(ReasonCode::ends_partial)),
-                    parent: job.parent(),
-                    tenant: job.tenant,
-                    seq: job.seq,
-                    updated_at: job.updated_at,
-                    has_doubt: job.effects.in_doubt > 0,
-                }));
-            }
-        }
-        Ok(listed)
     }
 
     /// Removes files of bundles that no program uses any more. Answers in how many folders they were, and their bytes.
@@ -606,8 +536,12 @@ impl Collector {
             return Ok(());
         }
         let mut used = BTreeSet::new();
-        let open = self.listed(false, None).await?.into_iter().map(|job| job.job_id);
-        for job_id in open.chain(self.kept().await?) {
+        let mut jobs = Vec::new();
+        let mut open = JobPages::new(|state| !state.is_terminal(), None);
+        while let Some(page) = open.next(&*self.arguments.store).await? {
+            jobs.extend(page.iter().map(|job| job.job_id));
+        }
+        for job_id in jobs.into_iter().chain(self.kept().await?) {
             used.extend(self.uploads_of(job_id).await?);
         }
         unused.retain(|upload| !used.contains(&upload.key));

@@ -131,6 +131,29 @@ async fn it_conforms_behind_a_pooler_in_transaction_mode() {
 }
 
 #[tokio::test]
+async fn a_journal_exists_before_it_is_projected_and_after_it_is_damaged() {
+    let Some(server) = Postgres::start() else { return };
+    let db = connect(&server.url()).await;
+    let (engine, store) = open(&db, "one");
+    let jobs = [0, 1, 2, 3].map(|number| JobId::new(1, number));
+    for number in 0..3 {
+        submit(&store, number).await;
+    }
+    store.jobs(JobFilter::default()).await.expect("a read");
+    assert_eq!(engine.tenants().await, Ok([TenantId::default()].into()));
+    for (table, job_id) in [("journals", jobs[1]), ("frames", jobs[2])] {
+        let job_id = literal(job_id.as_bytes());
+        run(
+            &db,
+            &format!("DELETE FROM anthill.{table} WHERE job_id = {job_id}"),
+        )
+        .await;
+    }
+    assert_eq!(engine.without_journal(jobs.into()).await, Ok([jobs[3]].into()));
+    assert_eq!(engine.without_journal(Vec::new()).await, Ok([].into()));
+}
+
+#[tokio::test]
 async fn nodes_share_one_database() {
     let Some(server) = Postgres::start() else { return };
     let db = connect(&server.url()).await;

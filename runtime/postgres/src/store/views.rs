@@ -324,6 +324,15 @@ impl ReadModels for PgStore {
         Box::pin(async move { Ok(self.read(Scope::Orphans, sql, &[]).await?.into_iter().collect()) })
     }
 
+    fn total_size(&self, tenant: TenantId) -> Stored<'_, (u64, u64)> {
+        Box::pin(async move {
+            let sql = "SELECT sum(bytes)::bigint, count(*) FROM anthill.journals WHERE tenant = $1";
+            let rows = self.db.query(sql, &[&tenant.as_str()]).await?;
+            let row = only(&rows);
+            Ok((number(row, 0), number(row, 1)))
+        })
+    }
+
     fn sizes(&self, tenant: TenantId) -> Stored<'_, BTreeMap<JobId, u64>> {
         Box::pin(async move {
             let sql = "SELECT job_id, bytes FROM anthill.journals WHERE tenant = $1";

@@ -390,6 +390,16 @@ impl Reader {
         views::sizes(self.tables()?, tenant).map_err(read_failure)
     }
 
+    /// The sum of these sizes, and their number.
+    pub(crate) fn total_size(&self, tenant: &TenantId) -> Result<(u64, u64), StoreError> {
+        views::total_size(self.tables()?, tenant).map_err(read_failure)
+    }
+
+    /// The tenants that have jobs in the tables.
+    pub(crate) fn tenants(&self) -> Result<BTreeSet<TenantId>, StoreError> {
+        views::tenants(self.tables()?).map_err(read_failure)
+    }
+
     fn tables(&self) -> Result<&Connection, StoreError> {
         let tables = self.views.as_ref();
         tables.ok_or_else(|| stopped("`views.db` is unavailable".to_owned()))

@@ -514,6 +514,18 @@ pub(crate) fn sizes(conn: &Connection, tenant: &TenantId) -> rusqlite::Result<BT
     rows.collect()
 }
 
+/// The sum of these sizes, and their number.
+pub(crate) fn total_size(conn: &Connection, tenant: &TenantId) -> rusqlite::Result<(u64, u64)> {
+    conn.prepare_cached("SELECT coalesce(sum(bytes), 0), count(*) FROM jobs WHERE tenant = ?1")?
+        .query_row([tenant.as_str()], |row| row.try_into())
+}
+
+/// The tenants that have jobs.
+pub(crate) fn tenants(conn: &Connection) -> rusqlite::Result<BTreeSet<TenantId>> {
+    let mut statement = conn.prepare_cached("SELECT json_quote(tenant) FROM jobs GROUP BY tenant")?;
+    statement.query_map([], |row| parse(row, 0))?.collect()
+}
+
 /// A value as it stands in a column.
 pub(crate) fn json<T: Serialize>(value: &T) -> rusqlite::Result<String> {
     serde_json::to_string(value).map_err(|error| rusqlite::Error::ToSqlConversionFailure(Box::new(error)))

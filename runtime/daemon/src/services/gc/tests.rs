@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::time::SystemTime;
 
+use anthill_actors::gate::disk::DiskQuotas;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::job::call::CallState;
@@ -29,6 +30,56 @@ fn a_job_goes_by_its_age_or_to_make_room() {
     check((3, 3), 0, Some(Cause::Age));
     check((3, 3), 1, Some(Cause::Age));
     check((2, 3), 1, Some(Cause::Room));
+}
+
+async fn jobs_left(collector: &Collector) -> Result<BTreeSet<JobId>, UserError> {
+    let all: BTreeSet<JobId> = (0..9).map(|number| JobId::new(1, number)).collect();
+    let gone = collector
+        .arguments
+        .store
+        .without_journal(all.iter().copied().collect())
+        .await?;
+    Ok(&all - &gone)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_round_holds_only_the_jobs_that_it_may_remove() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let now = boot::clock().now();
+    let id = |number| JobId::new(now.0 - 5000, number);
+    let mut journals = vec![Journal::child(id(0), "orphan")];
+    for (number, tenant) in (1..).zip(["brief", "full", "roomy", "unnamed"]) {
+        journals.extend([
+            Journal::new(id(number), tenant),
+            Journal::child(id(number), tenant),
+        ]);
+    }
+    journals.iter_mut().for_each(Journal::cancel);
+    drop(store_with(folder.path(), journals).await);
+    let mut config = Config::default();
+    config.data.dir = folder.path().to_owned();
+    let tenants = "brief.keep = '1s'\nfull.jobs_bytes_max = 1\nroomy.jobs_bytes_max = 1000000";
+    config.serve.tenants = toml::from_str(tenants).expect("valid settings");
+    let checked = offline(&config, async |collector| {
+        let surpluses = collector.surpluses().await?;
+        let ended = collector.ended(&config.serve, &surpluses, now).await?;
+        let held: Vec<_> = ended
+            .iter()
+            .map(|(tenant, jobs)| (tenant.as_str(), jobs.len()))
+            .collect();
+        assert_eq!(held, [("brief", 2), ("full", 2), ("orphan", 1)]);
+
+        collector.arguments.disk.set_quotas(DiskQuotas {
+            usual: Some(1),
+            ..DiskQuotas::default()
+        });
+        Ok(collector.collect(false).await?.jobs)
+    });
+    assert_eq!(
+        checked.await,
+        Ok(9),
+        "the usual quota covers tenants without settings"
+    );
 }
 
 fn submitted(inputs: &Value) -> JobEvent {
@@ -105,7 +156,7 @@ async fn a_job_with_an_effect_in_doubt_is_never_removed() {
     config.data.dir = folder.path().to_owned();
     let left = offline(&config, async |collector| {
         collector.collect(false).await?;
-        Ok(collector.arguments.store.job_ids().await?)
+        jobs_left(collector).await
     });
     let left = left.await.expect("the round ends");
     assert_eq!(Vec::from_iter(left), [JobId::new(1, 1)]);
@@ -146,7 +197,7 @@ async fn partial_jobs_are_removed_only_with_a_retention_period() {
         config.serve.keep.partial = partial;
         let left = offline(&config, async |collector| {
             collector.collect(false).await?;
-            Ok(collector.arguments.store.job_ids().await?)
+            jobs_left(collector).await
         });
         let expected = expected.map(|number| JobId::new(1, number)).collect();
         assert_eq!(left.await, Ok(expected), "{partial:?}");

@@ -100,6 +100,18 @@ impl Journal {
         self.events.push(JobEvent::JobCancelled { wall_ms: 1 });
     }
 
+    /// Starts the journal of a child of this job.
+    pub(crate) fn child(job_id: JobId, tenant: &str) -> Self {
+        let task_id = TaskId::planning(job_id);
+        let parent = json!({ "parent": { "job_id": job_id, "task_id": task_id, "above": [] } });
+        let provenance = serde_json::from_value(parent).expect("a provenance");
+        let mut journal = Self::new(JobId::child(task_id, 0), tenant);
+        journal
+            .events
+            .insert(1, JobEvent::ProvenanceRecorded { provenance });
+        journal
+    }
+
     fn next_call(&mut self) -> (u32, ToolCallId) {
         self.steps += 1;
         let step_id = StepId::derive(self.task_id, self.steps);

@@ -1,0 +1,131 @@
+//! Finds the jobs that a round may remove, without holding the others in memory.
+
+use std::collections::BTreeMap;
+
+use anthill_contracts::codes;
+use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::job::budget::Millis;
+use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::store::{JobFilter, JobRow, JobStatus, StoreError};
+use anthill_store::Engine;
+
+use super::{Collector, PAGE_ROWS};
+use crate::config::ServeConfig;
+
+/// For each tenant that needs room: the bytes to free, and the sizes of its jobs.
+pub(super) type Surpluses = BTreeMap<TenantId, (u64, BTreeMap<JobId, u64>)>;
+
+/// A job as far as its age matters.
+pub(super) struct Listed {
+    pub(super) job_id: JobId,
+    pub(super) seq: u64,
+    pub(super) updated_at: Timestamp,
+    /// Whether it paused with a partial result.
+    pub(super) is_partial: bool,
+    pub(super) parent: Option<JobId>,
+}
+
+/// A walk over the jobs in some states.
+pub(super) struct JobPages(Vec<JobFilter>);
+
+impl JobPages {
+    pub(super) fn new(is_wanted: impl Fn(&JobStatus) -> bool, before: Option<JobId>) -> Self {
+        let filter = |state| JobFilter {
+            state: Some(state),
+            before,
+            rows_max: PAGE_ROWS,
+            ..JobFilter::default()
+        };
+        Self(
+            JobStatus::ALL
+                .into_iter()
+                .filter(is_wanted)
+                .map(filter)
+                .rev()
+                .collect(),
+        )
+    }
+
+    pub(super) async fn next(&mut self, store: &dyn Engine) -> Result<Option<Vec<JobRow>>, StoreError> {
+        while let Some(filter) = self.0.last_mut() {
+            let page = store.jobs(filter.clone()).await?;
+            if let Some(last) = page.last() {
+                filter.before = Some(last.job_id);
+                return Ok(Some(page));
+            }
+            self.0.pop();
+        }
+        Ok(None)
+    }
+}
+
+impl Collector {
+    /// Returns the tenants that need room.
+    pub(super) async fn surpluses(&self) -> Result<Surpluses, StoreError> {
+        let store = &self.arguments.store;
+        // A list waits until the read models are current.
+        store.jobs(JobFilter::default()).await?;
+        let mut surpluses = Surpluses::new();
+        for tenant in store.tenants().await? {
+            let bytes = self.arguments.disk.surplus(&tenant).await?;
+            if bytes > 0 {
+                surpluses.insert(tenant.clone(), (bytes, store.sizes(tenant).await?));
+            }
+        }
+        Ok(surpluses)
+    }
+
+    /// Returns the jobs that may be deleted, by tenant: ended ones, and partial ones if they have a retention period. A job that is
+    /// too young to expire is left out, unless its tenant needs room or its parent is gone.
+    pub(super) async fn ended(
+        &self,
+        serve: &ServeConfig,
+        surpluses: &Surpluses,
+        now: Timestamp,
+    ) -> Result<BTreeMap<TenantId, Vec<Listed>>, StoreError> {
+        let store = &*self.arguments.store;
+        // An id begins with the time at which it was made, and no job has ended before. A child's id precedes all others.
+        let cutoff = |own: Option<Millis>| {
+            let keep = serve
+                .keep
+                .partial
+                .into_iter()
+                .fold(own.unwrap_or(serve.keep.jobs), Millis::min);
+            JobId::new(now.0.saturating_sub(keep.0), 0)
+        };
+        let cutoffs = serve.tenants.values().map(|tenant| cutoff(tenant.keep));
+        let before = surpluses
+            .is_empty()
+            .then_some(cutoffs.fold(cutoff(None), JobId::max));
+        let mut pages = JobPages::new(
+            |state| state.is_terminal() || serve.keep.partial.is_some(),
+            before,
+        );
+        let mut ended: BTreeMap<TenantId, Vec<Listed>> = BTreeMap::new();
+        while let Some(page) = pages.next(store).await? {
+            let parents = page.iter().filter_map(JobRow::parent).collect();
+            let removed_parents = store.without_journal(parents).await?;
+            // The journal is the only record of a write in doubt.
+            for job in page.into_iter().filter(|job| job.effects.in_doubt == 0) {
+                let parent = job.parent();
+                let root = parent.unwrap_or(job.job_id);
+                let is_due = root < cutoff(serve.tenant(&job.tenant).keep)
+                    || surpluses.contains_key(&job.tenant)
+                    || removed_parents.contains(&root);
+                let is_partial = job.code() == Some(&codes::JOB_PARTIAL)
+                    || (job.status == JobStatus::Paused && job.reason.is_some_and(ReasonCode::ends_partial));
+                if is_due && (job.status.is_terminal() || is_partial) {
+                    ended.entry(job.tenant).or_default().push(Listed {
+                        job_id: job.job_id,
+                        seq: job.seq,
+                        updated_at: job.updated_at,
+                        is_partial,
+                        parent,
+                    });
+                }
+            }
+        }
+        Ok(ended)
+    }
+}
