@@ -218,6 +218,8 @@ class AgeingCluster:
     def measure(self) -> dict[str, float]:
         figures = self.busy() | self.idle()
         figures["MiB of memory of a node that has run the jobs"] = self.memory_mib()
+        self.command("gc")
+        figures["MiB of memory after a garbage collection"] = self.memory_mib()
         figures["ms to start a node"] = self.start_ms()
         figures["MiB of memory after the start"] = self.memory_mib()
         return figures
