@@ -108,6 +108,12 @@ impl Disk {
         *lock(&self.quotas) = quotas;
     }
 
+    /// Whether any tenant has a quota.
+    pub fn has_quotas(&self) -> bool {
+        let quotas = lock(&self.quotas);
+        quotas.usual.is_some() || !quotas.tenants.is_empty()
+    }
+
     /// Asks for all sums anew: jobs were removed.
     pub async fn look_again(&self) {
         for tenant in self.tenants() {

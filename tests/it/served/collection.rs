@@ -81,6 +81,32 @@ fn old_jobs_go_and_what_a_person_keeps_stays() {
     );
 }
 
+#[test]
+fn a_round_that_cannot_check_the_quotas_removes_expired_jobs_and_fails() {
+    let served = Served::start("");
+    documents(&served.place);
+    served.place.run(["run", "job.toml", "--quiet"]).ok();
+    let (place, _) = served.stop();
+    add_old_job(&place, JobId::new(1, 1));
+    let views = rusqlite::Connection::open(place.path(".anthill/views.db")).expect("it opens");
+    let damaged = views.execute("UPDATE jobs SET tenant = '?' WHERE row ->> 'name' = 'sea'", []);
+    assert_eq!(damaged, Ok(1));
+    drop(views);
+
+    place.write("quota.toml", "serve.tenants.default.jobs_bytes_max = 1");
+    let gc = |words: &str| place.run(words.split(' '));
+    let preview = gc("gc --config quota.toml --dry-run").refused(4, "AH0204");
+    assert!(preview.contains("would remove 1 expired job, but"), "{preview}");
+    let error = gc("gc --config quota.toml").refused(4, "AH0204");
+    assert!(error.contains("removed 1 expired job, but"), "{error}");
+    let rest = gc("gc --config anthill.toml --json").json();
+    assert_eq!(
+        [&rest["jobs"], &rest["bodies"]],
+        [0, 0],
+        "the failed round has finished, and one without quotas needs no sizes"
+    );
+}
+
 /// Receipts stayed for a month whatever their tenant's limits were, and could fill the file that all tenants learn in.
 #[test]
 fn receipts_go_with_their_jobs_by_the_limits_of_their_tenant() {

@@ -287,7 +287,14 @@ impl Collector {
         } = &self.arguments;
         let (keep, now) = (serve.now().keep, self.arguments.clock.now());
         let mut collection = Collection::default();
-        let gone = self.collect_jobs((now, dry_run), &mut collection).await?;
+        // Expired data is removed even without the sizes: the room may be what the store lacks.
+        let (surpluses, unchecked) = match self.surpluses().await {
+            Ok(surpluses) => (surpluses, None),
+            Err(problem) => (Surpluses::new(), Some(UserError::from(problem))),
+        };
+        let gone = self
+            .collect_jobs((now, dry_run), surpluses, &mut collection)
+            .await?;
         if !dry_run {
             self.demand_leader()?;
             jobs.forget_submissions(ago(now, keep.jobs)).await?;
@@ -314,6 +321,14 @@ impl Collector {
         collection.bytes = freed.bytes + bytes + laid_out.1 + receipts.1;
         if !dry_run {
             self.clear_files(collection.bytes > 0).await;
+        }
+        if let Some(UserError { code, message }) = unchecked {
+            let verb = if dry_run { "would remove" } else { "removed" };
+            let jobs = words::counted(collection.jobs, "expired job");
+            return Err(UserError::new(
+                code,
+                format!("{verb} {jobs}, but cannot check the disk quotas: {message}"),
+            ));
         }
         Ok(collection)
     }
@@ -412,6 +427,7 @@ impl Collector {
     async fn collect_jobs(
         &self,
         (now, dry_run): (Timestamp, bool),
+        mut surpluses: Surpluses,
         collection: &mut Collection,
     ) -> Result<BTreeSet<JobId>, UserError> {
         let CollectorArguments { store, jobs, .. } = &self.arguments;
@@ -425,11 +441,6 @@ impl Collector {
         } else {
             self.teachers_with_origins().await?
         };
-        let mut surpluses = self.surpluses().await.unwrap_or_else(|problem| {
-            warn!(%problem, "cannot read the sizes of jobs; only expired jobs are removed");
-            metrics::collection_failed();
-            Surpluses::new()
-        });
         for (tenant, mut ended) in self.ended(&serve, &surpluses, now).await? {
             let keep = serve.tenant(&tenant).keep.unwrap_or(serve.keep.jobs);
             let (mut surplus, mut sizes) = surpluses.remove(&tenant).unwrap_or_default();

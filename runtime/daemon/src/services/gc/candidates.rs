@@ -64,9 +64,12 @@ impl Collector {
     /// Returns the tenants that need room.
     pub(super) async fn surpluses(&self) -> Result<Surpluses, StoreError> {
         let store = &self.arguments.store;
+        let mut surpluses = Surpluses::new();
+        if !self.arguments.disk.has_quotas() {
+            return Ok(surpluses);
+        }
         // A list waits until the read models are current.
         store.jobs(JobFilter::default()).await?;
-        let mut surpluses = Surpluses::new();
         for tenant in store.tenants().await? {
             let bytes = self.arguments.disk.surplus(&tenant).await?;
             if bytes > 0 {
