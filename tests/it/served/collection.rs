@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::event::JobEvent;
-use anthill_contracts::ports::clock::{SystemClock, Timestamp};
+use anthill_contracts::ports::clock::{Clock as _, SystemClock, Timestamp};
 use anthill_contracts::ports::knowledge::{KnowledgeBatch, KnowledgeStore as _};
 use anthill_kit::cli::Workplace;
 use anthill_kit::jobs::append_frames;
@@ -95,16 +95,46 @@ fn a_round_that_cannot_check_the_quotas_removes_expired_jobs_and_fails() {
 
     place.write("quota.toml", "serve.tenants.default.jobs_bytes_max = 1");
     let gc = |words: &str| place.run(words.split(' '));
-    let preview = gc("gc --config quota.toml --dry-run").refused(4, "AH0204");
-    assert!(preview.contains("would remove 1 expired job, but"), "{preview}");
-    let error = gc("gc --config quota.toml").refused(4, "AH0204");
-    assert!(error.contains("removed 1 expired job, but"), "{error}");
+    let preview = gc("gc --config quota.toml --dry-run").refused(4, "AH0214");
+    assert!(preview.contains("would remove 1 job, but"), "{preview}");
+    let error = gc("gc --config quota.toml").refused(4, "AH0214");
+    assert!(error.contains("removed 1 job, but"), "{error}");
     let rest = gc("gc --config anthill.toml --json").json();
     assert_eq!(
         [&rest["jobs"], &rest["bodies"]],
         [0, 0],
         "the failed round has finished, and one without quotas needs no sizes"
     );
+}
+
+#[test]
+fn stale_sizes_remove_no_more_jobs_than_current_ones() {
+    let served = Served::start("");
+    let served = served.again_after(|place| {
+        let now = SystemClock::new().now();
+        for number in 0..8 {
+            add_old_job(place, JobId::new(now.0, number));
+        }
+        let views = rusqlite::Connection::open(place.path(".anthill/views.db")).expect("it opens");
+        let sql = "UPDATE jobs SET bytes = 1000;
+                   CREATE TRIGGER fail BEFORE DELETE ON jobs BEGIN SELECT RAISE(ABORT, 'I/O error'); END";
+        views.execute_batch(sql).expect("valid SQL");
+        let quota = "[serve.tenants.default]\njobs_bytes_max = 8000\nkeep = \"36500days\"\n";
+        place.write("anthill.toml", place.read("anthill.toml") + quota);
+    });
+    let place = &served.place;
+    assert_eq!(place.run(["gc", "--json"]).json()["early"], 2);
+    let second = place.run(["gc"]);
+    assert_eq!(listed(place).len(), 6);
+    second.refused(4, "AH0214");
+    let audit = place.run(["audit", "list", "--json"]).ok();
+    assert!(audit.contains("AH0214: removed 0 jobs"), "{audit}");
+
+    let served = served.again_after(|place| {
+        std::fs::remove_file(place.path(".anthill/views.db")).expect("it exists");
+    });
+    assert_eq!(served.place.run(["gc", "--json"]).json()["jobs"], 0);
+    assert_eq!(listed(&served.place).len(), 6);
 }
 
 /// Receipts stayed for a month whatever their tenant's limits were, and could fill the file that all tenants learn in.

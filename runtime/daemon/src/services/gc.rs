@@ -245,6 +245,9 @@ impl Collector {
                 words::counted(gone.jobs, "job"),
                 gone.early
             ),
+            Err(UserError { code, message }) if *code == &codes::QUOTAS_UNCHECKED => {
+                format!("{}: {message}", code.id)
+            }
             Err(problem) => problem.code.id.to_owned(),
         };
         let by = (caller, self.arguments.clock.now());
@@ -287,11 +290,12 @@ impl Collector {
         } = &self.arguments;
         let (keep, now) = (serve.now().keep, self.arguments.clock.now());
         let mut collection = Collection::default();
-        // Expired data is removed even without the sizes: the room may be what the store lacks.
-        let (surpluses, unchecked) = match self.surpluses().await {
-            Ok(surpluses) => (surpluses, None),
-            Err(problem) => (Surpluses::new(), Some(UserError::from(problem))),
-        };
+        // The round continues without current sizes, since the store may need the room to update them.
+        let mut surpluses = Surpluses::new();
+        let checked = self.find_surpluses(&mut surpluses).await;
+        if let Err(problem) = &checked {
+            warn!(%problem, "cannot check the disk quotas");
+        }
         let gone = self
             .collect_jobs((now, dry_run), surpluses, &mut collection)
             .await?;
@@ -322,13 +326,12 @@ impl Collector {
         if !dry_run {
             self.clear_files(collection.bytes > 0).await;
         }
-        if let Some(UserError { code, message }) = unchecked {
+        if checked.is_err() {
             let verb = if dry_run { "would remove" } else { "removed" };
-            let jobs = words::counted(collection.jobs, "expired job");
-            return Err(UserError::new(
-                code,
-                format!("{verb} {jobs}, but cannot check the disk quotas: {message}"),
-            ));
+            let jobs = words::counted(collection.jobs, "job");
+            let message =
+                format!("{verb} {jobs}, but cannot read the current sizes of jobs to check the disk quotas");
+            return Err(UserError::new(&codes::QUOTAS_UNCHECKED, message));
         }
         Ok(collection)
     }

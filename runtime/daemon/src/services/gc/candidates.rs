@@ -10,7 +10,7 @@ use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::{JobFilter, JobRow, JobStatus, StoreError};
 use anthill_store::Engine;
 
-use super::{Collector, PAGE_ROWS};
+use super::{Collector, CollectorArguments, PAGE_ROWS};
 use crate::config::ServeConfig;
 
 /// For each tenant that needs room: the bytes to free, and the sizes of its jobs.
@@ -61,22 +61,31 @@ impl JobPages {
 }
 
 impl Collector {
-    /// Returns the tenants that need room.
-    pub(super) async fn surpluses(&self) -> Result<Surpluses, StoreError> {
-        let store = &self.arguments.store;
-        let mut surpluses = Surpluses::new();
-        if !self.arguments.disk.has_quotas() {
-            return Ok(surpluses);
+    /// Adds the tenants that need room. After an error others may need some too, but no surplus is too large.
+    pub(super) async fn find_surpluses(&self, surpluses: &mut Surpluses) -> Result<(), StoreError> {
+        let CollectorArguments { store, disk, .. } = &self.arguments;
+        if !disk.has_quotas() {
+            return Ok(());
         }
-        // A list waits until the read models are current.
+        // In a cluster, a list also waits for the frames of other nodes.
         store.jobs(JobFilter::default()).await?;
+        let is_current = store.projects().await;
         for tenant in store.tenants().await? {
-            let bytes = self.arguments.disk.surplus(&tenant).await?;
-            if bytes > 0 {
-                surpluses.insert(tenant.clone(), (bytes, store.sizes(tenant).await?));
+            let mut bytes = disk.surplus(&tenant).await?;
+            if bytes == 0 {
+                continue;
             }
+            let sizes = store.sizes(tenant.clone()).await?;
+            if !is_current {
+                // Stale read models still count removed jobs. Each round would free those bytes again, from other jobs.
+                let removed = store.without_journal(sizes.keys().copied().collect()).await?;
+                bytes = bytes.saturating_sub(removed.iter().map(|job_id| sizes[job_id]).sum());
+            }
+            surpluses.insert(tenant, (bytes, sizes));
         }
-        Ok(surpluses)
+        is_current.then_some(()).ok_or_else(|| StoreError::Stopped {
+            detail: "the read models are no longer updated".to_owned(),
+        })
     }
 
     /// Returns the jobs that may be deleted, by tenant: ended ones, and partial ones if they have a retention period. A job that is

@@ -61,7 +61,8 @@ async fn a_round_holds_only_the_jobs_that_it_may_remove() {
     let tenants = "brief.keep = '1s'\nfull.jobs_bytes_max = 1\nroomy.jobs_bytes_max = 1000000";
     config.serve.tenants = toml::from_str(tenants).expect("valid settings");
     let checked = offline(&config, async |collector| {
-        let surpluses = collector.surpluses().await?;
+        let mut surpluses = Surpluses::new();
+        collector.find_surpluses(&mut surpluses).await?;
         let ended = collector.ended(&config.serve, &surpluses, now).await?;
         let held: Vec<_> = ended
             .iter()
