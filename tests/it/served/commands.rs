@@ -193,7 +193,7 @@ fn a_job_of_a_daemon_goes_on_without_its_watcher() {
     left_alone.store(true, Ordering::SeqCst);
     assert_eq!(left.exit(), Some(130), "{left:?}");
     for part in [
-        " is still running; ",
+        " was not stopped; ",
         "anthill job watch job_",
         "anthill job cancel job_",
     ] {
@@ -212,6 +212,19 @@ fn a_job_of_a_daemon_goes_on_without_its_watcher() {
         place.path("anthill-out/sea/brief.md").exists(),
         "a result is written when it is asked for"
     );
+}
+
+#[test]
+fn a_watcher_reports_that_its_daemon_is_gone() {
+    let mut served = Served::start("");
+    documents(&served.place);
+    served.place.write("script.toml", STUCK);
+    let running = begun(&served.place, &["--json"]);
+    running.wait_for_output("job_submitted");
+    served.kill();
+    running.wait_for_error("the daemon is unavailable; reconnecting");
+    running.interrupt();
+    assert_eq!(running.end().exit(), Some(130));
 }
 
 /// It is written down beside the daemon, in whichever folder its commands are typed.

@@ -141,11 +141,17 @@ impl Watch {
     async fn connect_again(&mut self) -> Result<(), UserError> {
         let job_id = self.job_id;
         let trying = async {
+            let mut is_reported = false;
             loop {
                 tokio::time::sleep(self.wait).await;
                 self.wait = (self.wait * 2).min(LONGEST_WAIT);
                 match self.connect().await {
-                    Err(problem) if is_passing(&problem) => {}
+                    Err(problem) if is_passing(&problem) => {
+                        if !std::mem::replace(&mut is_reported, true) {
+                            let seconds = PATIENCE.as_secs();
+                            tracing::warn!(target: "anthill_notice", %job_id, "the daemon is unavailable; reconnecting for up to {seconds} seconds");
+                        }
+                    }
                     outcome => return outcome,
                 }
             }

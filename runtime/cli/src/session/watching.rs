@@ -126,7 +126,7 @@ pub(super) fn goes_on(job_id: JobId, call: &Call) -> String {
         call.command(&format!("job watch {job_id}")),
         call.command(&format!("job cancel {job_id}")),
     );
-    format!("{job_id} is still running; watch it with `{watch}` or cancel it with `{cancel}`")
+    format!("{job_id} was not stopped; watch it with `{watch}` or cancel it with `{cancel}`")
 }
 
 /// Shows a job from a frame on, by default from the next one, until its run ends. Answers with the exit code that says
