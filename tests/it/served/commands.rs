@@ -227,6 +227,19 @@ fn a_watcher_reports_that_its_daemon_is_gone() {
     assert_eq!(running.end().exit(), Some(130));
 }
 
+#[test]
+fn a_local_command_ignores_the_api_key() {
+    let mut served = Served::start("");
+    let key = served.key("shop", "developer", "default");
+    served.place = served.place.with_variable("ANTHILL_KEY", &key);
+    served.place.run(["key", "list"]).ok();
+    let url = format!("http://{}", served.http);
+    served
+        .place
+        .run(["key", "list", "--server", &url])
+        .refused(7, "AH0702");
+}
+
 /// It is written down beside the daemon, in whichever folder its commands are typed.
 #[test]
 fn the_configuration_of_a_job_is_named_from_elsewhere() {
