@@ -223,6 +223,8 @@ fn a_watcher_reports_that_its_daemon_is_gone() {
     running.wait_for_output("job_submitted");
     served.kill();
     running.wait_for_error("the daemon is unavailable; reconnecting");
+    served.restart();
+    running.wait_for_error("reconnected to the daemon");
     running.interrupt();
     assert_eq!(running.end().exit(), Some(130));
 }

@@ -152,6 +152,10 @@ impl Watch {
                             tracing::warn!(target: "anthill_notice", %job_id, "the daemon is unavailable; reconnecting for up to {seconds} seconds");
                         }
                     }
+                    Ok(()) if is_reported => {
+                        tracing::warn!(target: "anthill_notice", %job_id, "reconnected to the daemon");
+                        return Ok(());
+                    }
                     outcome => return outcome,
                 }
             }
