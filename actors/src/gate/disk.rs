@@ -143,6 +143,11 @@ impl Disk {
         Ok(surplus(bytes, quota))
     }
 
+    /// Returns the surplus of a tenant whose jobs take this many bytes.
+    pub fn surplus_at(&self, tenant: &TenantId, bytes: u64) -> u64 {
+        self.quota(tenant).map_or(0, |quota| surplus(bytes, quota))
+    }
+
     /// How many bytes the jobs of a tenant take, and how many they may.
     pub async fn usage(&self, tenant: &TenantId) -> (u64, Option<u64>) {
         (self.taken(tenant, REPORT_MS_PER_JOB).await, self.quota(tenant))

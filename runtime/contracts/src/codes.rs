@@ -133,7 +133,7 @@ codes! {
     /// A backup or a restore would replace something without being asked to.
     REPLACE_REQUIRED = "AH0213", 2, "the target already exists", "use another path, or pass `--replace`";
     /// Garbage collection cannot read the current sizes of jobs.
-    QUOTAS_UNCHECKED = "AH0214", 4, "cannot check the disk quotas", "check the disk and restart the daemon; `anthill explain AH0214` shows how to rebuild `views.db`";
+    QUOTAS_UNCHECKED = "AH0214", 4, "cannot check the disk quotas", "check the disk and retry; `anthill explain AH0214` shows how to rebuild `views.db`";
     /// An unknown model or provider.
     MODEL_UNKNOWN = "AH0301", 5, "unknown model or provider", "use one of the names in the message, or add it to the configuration";
     /// A provider's key is missing.

@@ -16,7 +16,7 @@ pub trait Engine: Store {
     /// Returns the failure after which the store must be reopened, if any.
     fn failure(&self) -> Option<StoreError>;
 
-    /// Waits until the read models include this process's appends. Returns `false` if nothing updates them any more.
+    /// Waits until the read models include this process's appends. Returns `false` if they cannot be updated.
     fn projects(&self) -> BoxFuture<'_, bool>;
 
     /// Waits until everything that was enqueued before is durable.

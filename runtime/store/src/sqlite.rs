@@ -242,7 +242,7 @@ impl SqliteStore {
         is_suspect
     }
 
-    /// Waits until the tables that people read are brought up to date. `false` where nothing does that any more: then reads
+    /// Waits until the tables that people read are brought up to date. `false` while that fails: then reads
     /// fold the journal, which takes long.
     pub async fn projects(&self) -> bool {
         match &self.owner {

@@ -9,6 +9,7 @@ use anthill_contracts::ports::clock::{Clock as _, SystemClock, Timestamp};
 use anthill_contracts::ports::knowledge::{KnowledgeBatch, KnowledgeStore as _};
 use anthill_kit::cli::Workplace;
 use anthill_kit::jobs::append_frames;
+use anthill_kit::wait::wait_for;
 use anthill_store::{KnowledgeDb, SqliteStore, StoreOptions};
 use serde_json::{Value, json};
 
@@ -135,6 +136,39 @@ fn stale_sizes_remove_no_more_jobs_than_current_ones() {
     });
     assert_eq!(served.place.run(["gc", "--json"]).json()["jobs"], 0);
     assert_eq!(listed(&served.place).len(), 6);
+}
+
+#[test]
+fn the_read_models_catch_up_after_failed_writes_without_a_restart() {
+    let served = Served::start("[serve.tenants.default]\njobs_bytes_max = 1_000_000\n");
+    let place = &served.place;
+    documents(place);
+    let run = |user| place.run(["run", "job.toml", "--quiet", "--user", user]).ok();
+    run("u-erased");
+    assert_eq!(listed(place).len(), 1);
+    let views = || rusqlite::Connection::open(place.path(".anthill/views.db")).expect("it opens");
+    let sql = "CREATE TRIGGER fail BEFORE DELETE ON jobs BEGIN SELECT RAISE(ABORT, 'I/O error'); END";
+    views().execute_batch(sql).expect("valid SQL");
+
+    let error = place
+        .run(["erase", "user", "u-erased", "--yes"])
+        .refused(7, "AH0816");
+    assert!(error.contains("the data is removed, but"), "{error}");
+    run("u-later");
+    let read = || (listed(place), place.run(["job", "show", "sea", "--json"]).json());
+    let from_journal = read();
+    assert_eq!(from_journal.0.len(), 1);
+    place.run(["gc"]).refused(4, "AH0214");
+
+    views().execute_batch("DROP TRIGGER fail").expect("valid SQL");
+    wait_for("a retry", || {
+        (place.run(["gc", "--dry-run"]).exit() == Some(0)).then_some(())
+    });
+    assert_eq!(read(), from_journal);
+    let files = ["views.db", "views.db-wal"]
+        .map(|name| std::fs::read(place.path(".anthill").join(name)).expect("it exists"));
+    let text = String::from_utf8_lossy(&files.concat()).into_owned();
+    assert!(text.contains("u-later") && !text.contains("u-erased"));
 }
 
 /// Receipts stayed for a month whatever their tenant's limits were, and could fill the file that all tenants learn in.

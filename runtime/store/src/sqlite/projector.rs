@@ -50,6 +50,9 @@ const KEPT_IDLE_MIN: Duration = Duration::from_secs(5);
 /// The same for each of its tasks, so that folding a large job again takes a small share of the time.
 const KEPT_IDLE_PER_TASK: Duration = Duration::from_millis(1);
 
+/// The wait before a failed round is repeated.
+const RETRY_WAIT: Duration = Duration::from_secs(3);
+
 /// Maximum size of a `views.db` whose pages are checked when it is opened. A daemon checks a larger one in the background.
 const CHECKED_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
@@ -101,6 +104,8 @@ struct InboxState {
     given_up: BTreeSet<JobId>,
     waiters: Vec<oneshot::Sender<()>>,
     scrubs: Vec<(Scrub, oneshot::Sender<Result<(), StoreError>>)>,
+    /// Whether the last round failed. Nobody waits for the next one.
+    is_failing: bool,
     closing: bool,
     dead: bool,
 }
@@ -197,7 +202,7 @@ impl Inbox {
         waiting.await.is_ok() && self.is_sound(wanted)
     }
 
-    /// Waits until the projector has gone through a round; `false` where its thread has ended.
+    /// Waits until the projector has gone through a round; `false` if rounds fail, or its thread has ended.
     pub(crate) async fn works(&self) -> bool {
         let round = {
             let mut state = self.lock();
@@ -212,7 +217,7 @@ impl Inbox {
     /// Clears the file of the rows of the jobs that were removed so far.
     pub(crate) async fn scrub(&self, depth: Scrub) -> Result<(), StoreError> {
         let stopped = || StoreError::Stopped {
-            detail: format!("`{VIEWS_FILE}` is no longer updated"),
+            detail: format!("`{VIEWS_FILE}` cannot be updated"),
         };
         let (reply, scrubbed) = oneshot::channel();
         self.works().await;
@@ -237,11 +242,13 @@ impl Inbox {
         Some(self.next_answer(&mut state))
     }
 
-    /// Is told of the end of the next round, or dropped with the thread.
+    /// Is told of the end of the next round, or dropped if rounds fail or the thread ends.
     fn next_answer(&self, state: &mut InboxState) -> oneshot::Receiver<()> {
         let (tx, rx) = oneshot::channel();
-        state.waiters.push(tx);
-        self.changed.notify_all();
+        if !state.is_failing {
+            state.waiters.push(tx);
+            self.changed.notify_all();
+        }
         rx
     }
 
@@ -287,6 +294,7 @@ impl Inbox {
 
     fn end_round(&self, given_up: &[JobId], waiters: Vec<oneshot::Sender<()>>) {
         let mut state = self.lock();
+        state.is_failing = false;
         state.working.clear();
         state.memos[1] = ChangedMemos::default();
         state.given_up.extend(given_up);
@@ -295,6 +303,25 @@ impl Inbox {
             // A reader that went away needs no answer.
             let _ = waiter.send(());
         }
+    }
+
+    /// Puts the jobs of a failed round back, and releases all readers. Returns whether the round before it failed too.
+    fn fail_round(&self) -> bool {
+        let mut state = self.lock();
+        let jobs = std::mem::take(&mut state.working);
+        state.pending.extend(jobs);
+        state.memos[0].is_incomplete = true;
+        state.waiters.clear();
+        std::mem::replace(&mut state.is_failing, true)
+    }
+
+    /// Waits up to `timeout` for the store to close, and returns whether it does.
+    fn closes_within(&self, timeout: Duration) -> bool {
+        let waited = self
+            .changed
+            .wait_timeout_while(self.lock(), timeout, |state| !state.closing);
+        let (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        state.closing
     }
 
     fn die(&self) {
@@ -369,8 +396,16 @@ impl Projector {
             match self.project(&jobs) {
                 Ok(given_up) => self.inbox.end_round(&given_up, waiters),
                 Err(error) => {
-                    tracing::warn!(%error, "updates of `views.db` stopped; reads replay the journal instead");
-                    return None;
+                    if !self.inbox.fail_round() {
+                        tracing::warn!(%error, "cannot update `views.db`; reads replay the journal until a retry succeeds");
+                    }
+                    drop(waiters);
+                    // The folds are ahead of the transaction that was rolled back.
+                    self.kept.clear();
+                    if self.inbox.closes_within(RETRY_WAIT) {
+                        return None;
+                    }
+                    continue;
                 }
             }
             let scrubs = std::mem::take(&mut self.inbox.lock().scrubs);

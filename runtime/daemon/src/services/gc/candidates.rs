@@ -71,20 +71,20 @@ impl Collector {
         store.jobs(JobFilter::default()).await?;
         let is_current = store.projects().await;
         for tenant in store.tenants().await? {
-            let mut bytes = disk.surplus(&tenant).await?;
-            if bytes == 0 {
+            if disk.surplus(&tenant).await? == 0 {
                 continue;
             }
-            let sizes = store.sizes(tenant.clone()).await?;
+            let mut sizes = store.sizes(tenant.clone()).await?;
             if !is_current {
                 // Stale read models still count removed jobs. Each round would free those bytes again, from other jobs.
                 let removed = store.without_journal(sizes.keys().copied().collect()).await?;
-                bytes = bytes.saturating_sub(removed.iter().map(|job_id| sizes[job_id]).sum());
+                sizes.retain(|job_id, _| !removed.contains(job_id));
             }
+            let bytes = disk.surplus_at(&tenant, sizes.values().sum());
             surpluses.insert(tenant, (bytes, sizes));
         }
         is_current.then_some(()).ok_or_else(|| StoreError::Stopped {
-            detail: "the read models are no longer updated".to_owned(),
+            detail: "the read models cannot be updated".to_owned(),
         })
     }
 

@@ -223,8 +223,8 @@ impl Collector {
         self.use_room().await;
         let clearing = async {
             self.on_all_nodes(NodeStep::Clear(tenant.cloned())).await?;
-            arguments.store.scrub(Scrub::Full).await?;
-            Ok::<_, UserError>(arguments.control.scrub(Scrub::Full).await?)
+            let of_jobs = arguments.store.scrub(Scrub::Full).await;
+            Ok::<_, UserError>(of_jobs.and(arguments.control.scrub(Scrub::Full).await)?)
         };
         match clearing.await {
             Err(problem) if [&codes::STORE_BUSY, &codes::KNOWLEDGE_AWAY].contains(&problem.code) => {
@@ -232,6 +232,9 @@ impl Collector {
                     "the data is removed, but files that are being read may still contain it".to_owned(),
                 ])
             }
+            Err(problem) if problem.code == &codes::STORE_STOPPED => blocked(&[
+                "the data is removed, but a file that cannot be written may still contain it: check the disk and the daemon's log".to_owned(),
+            ]),
             cleared => cleared,
         }
     }
