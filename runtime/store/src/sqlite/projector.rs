@@ -89,6 +89,8 @@ pub(crate) struct Inbox {
     pub(crate) tails: Tails,
 }
 
+type ScrubRequest = (Scrub, oneshot::Sender<Result<(), StoreError>>);
+
 #[derive(Debug, Default)]
 struct InboxState {
     pending: BTreeSet<JobId>,
@@ -103,7 +105,9 @@ struct InboxState {
     /// Jobs that a round has given up on; their readers fold for themselves.
     given_up: BTreeSet<JobId>,
     waiters: Vec<oneshot::Sender<()>>,
-    scrubs: Vec<(Scrub, oneshot::Sender<Result<(), StoreError>>)>,
+    scrubs: Vec<ScrubRequest>,
+    /// Those that were requested before the current round began, so that it removes their rows.
+    due_scrubs: Vec<ScrubRequest>,
     /// Whether the last round failed. Nobody waits for the next one.
     is_failing: bool,
     closing: bool,
@@ -220,7 +224,6 @@ impl Inbox {
             detail: format!("`{VIEWS_FILE}` cannot be updated"),
         };
         let (reply, scrubbed) = oneshot::channel();
-        self.works().await;
         self.lock().scrubs.push((depth, reply));
         if !self.works().await {
             return Err(stopped());
@@ -283,6 +286,8 @@ impl Inbox {
         let jobs: Vec<JobId> = std::mem::take(&mut state.pending).into_iter().collect();
         (state.working, state.frames) = (jobs.clone(), 0);
         state.memos[1] = std::mem::take(&mut state.memos[0]);
+        let scrubs = std::mem::take(&mut state.scrubs);
+        state.due_scrubs.extend(scrubs);
         Some((jobs, std::mem::take(&mut state.waiters)))
     }
 
@@ -329,6 +334,7 @@ impl Inbox {
         state.dead = true;
         state.waiters.clear();
         state.scrubs.clear();
+        state.due_scrubs.clear();
     }
 
     fn lock(&self) -> MutexGuard<'_, InboxState> {
@@ -408,12 +414,7 @@ impl Projector {
                     continue;
                 }
             }
-            let scrubs = std::mem::take(&mut self.inbox.lock().scrubs);
-            for (depth, reply) in scrubs {
-                let scrubbed = schema::scrub(&self.views, depth);
-                let _ =
-                    reply.send(scrubbed.unwrap_or_else(|error| Err(super::failure::write_failure(&error))));
-            }
+            self.scrub();
             while !self.kept.is_empty() && !self.inbox.has_work_within(KEPT_IDLE_MIN / 5) {
                 self.forget_surplus();
             }
@@ -424,6 +425,21 @@ impl Projector {
         }
         let is_large = schema::database_bytes(&self.views).is_ok_and(|bytes| bytes > CHECKED_BYTES_MAX);
         (is_large && self.inbox.is_sound(Wanted::All)).then_some(self.views)
+    }
+
+    /// Clears the file once for all requests that are due.
+    fn scrub(&self) {
+        let requests = std::mem::take(&mut self.inbox.lock().due_scrubs);
+        let Some(depth) = requests.iter().map(|(depth, _)| *depth).max() else {
+            return;
+        };
+        let scrubbed = schema::scrub(&self.views, depth)
+            .unwrap_or_else(|error| Err(super::failure::write_failure(&error)));
+        for (_, reply) in requests {
+            if let Err(Err(error)) = reply.send(scrubbed.clone()) {
+                tracing::warn!(%error, "cannot clear `views.db` of removed data");
+            }
+        }
     }
 
     /// Takes the new frames of these jobs in. Answers the jobs whose journals it could not read.

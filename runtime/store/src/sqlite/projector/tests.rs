@@ -191,3 +191,22 @@ fn larger_folds_are_kept_longer_without_use() {
     assert_eq!([unused(1, 4), unused(1, 5)], [false, true]);
     assert_eq!([unused(60_000, 59), unused(60_000, 60)], [false, true]);
 }
+
+#[tokio::test]
+async fn a_scrub_during_a_retry_waits_for_the_round_that_removes_its_rows() {
+    let inbox = Inbox::new(Duration::ZERO);
+    let [failed, removed] = [1, 2].map(|number| JobId::new(1, number));
+    inbox.announce([failed], 1, None);
+    inbox.next_round().expect("a round");
+    inbox.fail_round();
+    assert!(!inbox.caught_up(Wanted::All).await);
+    let (jobs, waiters) = inbox.next_round().expect("a retry");
+    assert_eq!(jobs, [failed]);
+
+    inbox.announce([removed], 0, None);
+    assert!(inbox.scrub(Scrub::Full).await.is_err());
+    inbox.end_round(&[], waiters);
+    assert!(inbox.lock().due_scrubs.is_empty());
+    assert_eq!(inbox.next_round().expect("a round").0, [removed]);
+    assert_eq!(inbox.lock().due_scrubs.len(), 1);
+}
