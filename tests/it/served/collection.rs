@@ -7,6 +7,7 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::ports::clock::{Clock as _, SystemClock, Timestamp};
 use anthill_contracts::ports::knowledge::{KnowledgeBatch, KnowledgeStore as _};
+use anthill_contracts::ports::store::ReadModels as _;
 use anthill_kit::cli::Workplace;
 use anthill_kit::jobs::append_frames;
 use anthill_kit::wait::wait_for;
@@ -149,11 +150,18 @@ fn the_read_models_catch_up_after_failed_writes_without_a_restart() {
     let views = || rusqlite::Connection::open(place.path(".anthill/views.db")).expect("it opens");
     let sql = "CREATE TRIGGER fail BEFORE DELETE ON jobs BEGIN SELECT RAISE(ABORT, 'I/O error'); END";
     views().execute_batch(sql).expect("valid SQL");
+    let spent = || {
+        let store = SqliteStore::open_read_only(&place.path(".anthill")).expect("it opens");
+        let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+        runtime.block_on(store.spent(Timestamp(0))).expect("a read")
+    };
+    let spent_before = spent();
 
     let error = place
         .run(["erase", "user", "u-erased", "--yes"])
         .refused(7, "AH0816");
     assert!(error.contains("the data is removed, but"), "{error}");
+    assert_eq!(spent(), spent_before, "a removed job counts once");
     run("u-later");
     let read = || (listed(place), place.run(["job", "show", "sea", "--json"]).json());
     let from_journal = read();

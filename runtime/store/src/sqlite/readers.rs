@@ -332,7 +332,16 @@ impl Reader {
             Tables::CaughtUp => Vec::new(),
             Tables::Doubtful => self.lagging()?,
         };
-        let without: BTreeSet<JobId> = lagging.iter().map(|lease| lease.job_id).collect();
+        let mut without: BTreeSet<JobId> = lagging.iter().map(|lease| lease.job_id).collect();
+        if tables == Tables::Doubtful {
+            // The spending of a removed job is added below, and the tables may still have it.
+            let listed = self.look(views::cursors).unwrap_or_default().into_iter();
+            without.extend(
+                listed
+                    .map(|(job_id, _)| job_id)
+                    .filter(|job_id| self.is_gone(*job_id)),
+            );
+        }
         let (mut spent, to_fold) = match self.look(|views| views::spent(views, since, &without)) {
             Some(spent) => (spent, lagging),
             None => (BTreeMap::new(), self.with_frames()?),
