@@ -167,11 +167,14 @@ fn the_read_models_catch_up_after_failed_writes_without_a_restart() {
     let from_journal = read();
     assert_eq!(from_journal.0.len(), 1);
     place.run(["gc"]).refused(4, "AH0214");
+    let has_readiness = |status| (served.ask_after_health("/readyz").status == status).then_some(());
+    wait_for("readiness to fail", || has_readiness(503));
 
     views().execute_batch("DROP TRIGGER fail").expect("valid SQL");
     wait_for("a retry", || {
         (place.run(["gc", "--dry-run"]).exit() == Some(0)).then_some(())
     });
+    wait_for("readiness to return", || has_readiness(200));
     assert_eq!(read(), from_journal);
     let files = ["views.db", "views.db-wal"]
         .map(|name| std::fs::read(place.path(".anthill").join(name)).expect("it exists"));

@@ -245,7 +245,7 @@ impl Inbox {
         Some(self.next_answer(&mut state))
     }
 
-    /// Is told of the end of the next round, or dropped if rounds fail or the thread ends.
+    /// Returns a receiver that resolves after the next round. It fails if rounds fail or the thread ends.
     fn next_answer(&self, state: &mut InboxState) -> oneshot::Receiver<()> {
         let (tx, rx) = oneshot::channel();
         if !state.is_failing {
