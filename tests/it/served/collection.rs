@@ -117,10 +117,8 @@ fn stale_sizes_remove_no_more_jobs_than_current_ones() {
         for number in 0..8 {
             add_old_job(place, JobId::new(now.0, number));
         }
-        let views = rusqlite::Connection::open(place.path(".anthill/views.db")).expect("it opens");
-        let sql = "UPDATE jobs SET bytes = 1000;
-                   CREATE TRIGGER fail BEFORE DELETE ON jobs BEGIN SELECT RAISE(ABORT, 'I/O error'); END";
-        views.execute_batch(sql).expect("valid SQL");
+        alter_views(place, "UPDATE jobs SET bytes = 1000");
+        alter_views(place, FAIL_REMOVALS);
         let quota = "[serve.tenants.default]\njobs_bytes_max = 8000\nkeep = \"36500days\"\n";
         place.write("anthill.toml", place.read("anthill.toml") + quota);
     });
@@ -139,6 +137,20 @@ fn stale_sizes_remove_no_more_jobs_than_current_ones() {
     assert_eq!(listed(&served.place).len(), 6);
 }
 
+const FAIL_REMOVALS: &str =
+    "CREATE TRIGGER fail BEFORE DELETE ON jobs BEGIN SELECT RAISE(ABORT, 'I/O error'); END";
+
+fn alter_views(place: &Workplace, sql: &str) {
+    let views = rusqlite::Connection::open(place.path(".anthill/views.db")).expect("it opens");
+    views.execute_batch(sql).expect("valid SQL");
+}
+
+fn text_of_views(place: &Workplace) -> String {
+    let files = ["views.db", "views.db-wal"]
+        .map(|name| std::fs::read(place.path(".anthill").join(name)).expect("it exists"));
+    String::from_utf8_lossy(&files.concat()).into_owned()
+}
+
 #[test]
 fn the_read_models_catch_up_after_failed_writes_without_a_restart() {
     let served = Served::start("[serve.tenants.default]\njobs_bytes_max = 1_000_000\n");
@@ -147,9 +159,7 @@ fn the_read_models_catch_up_after_failed_writes_without_a_restart() {
     let run = |user| place.run(["run", "job.toml", "--quiet", "--user", user]).ok();
     run("u-erased");
     assert_eq!(listed(place).len(), 1);
-    let views = || rusqlite::Connection::open(place.path(".anthill/views.db")).expect("it opens");
-    let sql = "CREATE TRIGGER fail BEFORE DELETE ON jobs BEGIN SELECT RAISE(ABORT, 'I/O error'); END";
-    views().execute_batch(sql).expect("valid SQL");
+    alter_views(place, FAIL_REMOVALS);
     let spent = || {
         let store = SqliteStore::open_read_only(&place.path(".anthill")).expect("it opens");
         let runtime = tokio::runtime::Runtime::new().expect("a runtime");
@@ -170,16 +180,35 @@ fn the_read_models_catch_up_after_failed_writes_without_a_restart() {
     let has_readiness = |status| (served.ask_after_health("/readyz").status == status).then_some(());
     wait_for("readiness to fail", || has_readiness(503));
 
-    views().execute_batch("DROP TRIGGER fail").expect("valid SQL");
+    alter_views(place, "DROP TRIGGER fail");
     wait_for("a retry", || {
         (place.run(["gc", "--dry-run"]).exit() == Some(0)).then_some(())
     });
     wait_for("readiness to return", || has_readiness(200));
     assert_eq!(read(), from_journal);
-    let files = ["views.db", "views.db-wal"]
-        .map(|name| std::fs::read(place.path(".anthill").join(name)).expect("it exists"));
-    let text = String::from_utf8_lossy(&files.concat()).into_owned();
+    let text = text_of_views(place);
     assert!(text.contains("u-later") && !text.contains("u-erased"));
+}
+
+#[test]
+fn a_restart_clears_the_read_models_of_jobs_whose_removal_failed() {
+    let served = Served::start("");
+    let place = &served.place;
+    documents(place);
+    place
+        .run(["run", "job.toml", "--quiet", "--user", "u-erased"])
+        .ok();
+    assert_eq!(listed(place).len(), 1);
+    alter_views(place, FAIL_REMOVALS);
+    place
+        .run(["erase", "user", "u-erased", "--yes"])
+        .refused(7, "AH0816");
+    assert!(text_of_views(place).contains("u-erased"));
+
+    let served = served.again_after(|place| alter_views(place, "DROP TRIGGER fail"));
+    wait_for("the file to be cleared", || {
+        (!text_of_views(&served.place).contains("u-erased")).then_some(())
+    });
 }
 
 /// Receipts stayed for a month whatever their tenant's limits were, and could fill the file that all tenants learn in.

@@ -441,7 +441,7 @@ async fn project(store: &dyn Engine) -> Result<(), UserError> {
         // The tables end with the store, and to start anew may be what loses the jobs.
         return Err(failure.into());
     }
-    let message = "listing jobs is slow and disk quotas are out of date: check the disk and the log, then restart the daemon";
+    let message = "listing jobs is slow and disk quotas are out of date: check the disk and the log, and restart the daemon if it does not recover";
     Err(UserError::new(&codes::DEFECT, message))
 }
 

@@ -123,8 +123,12 @@ struct ChangedMemos {
 }
 
 impl InboxState {
+    fn has_work(&self) -> bool {
+        !(self.pending.is_empty() && self.waiters.is_empty() && self.scrubs.is_empty())
+    }
+
     fn is_idle(&self) -> bool {
-        self.pending.is_empty() && self.waiters.is_empty() && !self.closing
+        !self.has_work() && !self.closing
     }
 
     const fn is_filling_up(&self) -> bool {
@@ -280,7 +284,7 @@ impl Inbox {
             |state: &mut InboxState| state.waiters.is_empty() && !state.closing && !state.is_filling_up();
         let lingered = self.changed.wait_timeout_while(state, self.linger, in_no_hurry);
         let (mut state, _) = lingered.unwrap_or_else(PoisonError::into_inner);
-        if state.closing && state.pending.is_empty() && state.waiters.is_empty() {
+        if state.closing && !state.has_work() {
             return None;
         }
         let jobs: Vec<JobId> = std::mem::take(&mut state.pending).into_iter().collect();
@@ -615,6 +619,11 @@ fn announce_backlog(views: &Connection, leases: &[ListedLease], inbox: &Inbox) -
         if !is_even {
             lagging.push(lease.job_id);
         }
+    }
+    if !cursors.is_empty() {
+        // An interrupted erasure may have removed these jobs, and their text outlasts their rows.
+        let (reply, _) = oneshot::channel();
+        inbox.lock().scrubs.push((Scrub::Full, reply));
     }
     let tx = views.unchecked_transaction()?;
     for unknown in cursors.into_keys() {

@@ -210,3 +210,15 @@ async fn a_scrub_during_a_retry_waits_for_the_round_that_removes_its_rows() {
     assert_eq!(inbox.next_round().expect("a round").0, [removed]);
     assert_eq!(inbox.lock().due_scrubs.len(), 1);
 }
+
+#[tokio::test]
+async fn a_postponed_scrub_runs_before_the_store_closes() {
+    let inbox = Inbox::new(Duration::ZERO);
+    inbox.fail_round();
+    assert!(inbox.scrub(Scrub::Full).await.is_err());
+    inbox.end_round(&[], Vec::new());
+    inbox.close();
+    inbox.next_round().expect("a round");
+    assert_eq!(inbox.lock().due_scrubs.len(), 1);
+    assert!(inbox.next_round().is_none());
+}
