@@ -13,10 +13,12 @@ here=$(dirname "$(realpath "$0")")
 root=/tmp/anthill-fixture
 work=$root/$name
 child=
+model=
 database=
 
 clean_up() {
     if [ -n "$child" ]; then kill -9 "$child" || true; fi
+    if [ -n "$model" ]; then kill "$model" || true; fi
     if [ -n "$database" ]; then postgres pg_ctl stop -D "$database" --mode immediate || true; fi
     rm -rf "$work"
 }
@@ -44,7 +46,7 @@ wait_until() {
 }
 
 job_id() {
-    anthill job list --json | jq -er --arg name "$1" '.jobs[] | select(.name == $name) | .job_id'
+    anthill job list --json | jq -er --arg name "$1" 'first(.jobs[] | select(.name == $name)) | .job_id'
 }
 
 # Writes a job that reads the documents. Each has its own goal, so that none reuses the work of another.
@@ -90,6 +92,8 @@ stop_daemon() {
     kill "$child"
     wait "$child"
     child=
+    if [ -n "$model" ]; then kill "$model"; fi
+    model=
 }
 
 daemon_data() {
@@ -122,6 +126,7 @@ open_work() {
     rollout_data
     leased_task_data
     if post 'jobs?calls=false' >/dev/null 2>&1; then calls_data; fi
+    if anthill help chat >/dev/null 2>&1; then agents_data; fi
     anthill knowledge list --scope office --json >listed/lessons.json
     date +%s >listed/time.json
 }
@@ -154,6 +159,43 @@ EOF
     post chat/completions -H "$header" --data @call.json >/dev/null
     message 3 '{"finish": "Quoted."}' >/dev/null
     wait "$model"
+    model=
+}
+
+# Leaves a finished agent that has met each of the runtime's notes, and a table, a team with child jobs and a conversation that wait
+# for their model. Its requests are listed as answered or open.
+agents_data() {
+    python3 "$here/model.py" "$model_port" listed &
+    model=$!
+    mkdir -p clerk/roles clerk/tools crew
+    echo 'name = "clerk"' >clerk/bundle.toml
+    printf 'description = "Counts."\neffect = "read"\nprogram = ["seq", "9000"]\n' >clerk/tools/count.toml
+    printf -- '---\ntools: ["*", expand]\nanthill: {input: inputs, fields: {quote: string, path: string}, checks: [quotes]}\n---\nCLERK\n' >clerk/roles/clerk.md
+    printf -- '---\nanthill: {fields: {mood: [calm, angry]}}\n---\nRATER of {{ text }}\n' >moods.md
+    printf 'text\nfirst\nsecond\nthird SLOW\nfourth SLOW\n' >moods.csv
+    printf -- '---\nanthill: {delegates: [scout, scribe]}\n---\nCHIEF\n' >crew/chief.md
+    printf -- '---\ndescription: Looks.\ntools: [append_artifact]\nanthill: {spread: true}\n---\nSCOUT\n' >crew/scout.md
+    printf -- '---\ndescription: Writes.\ntools: []\n---\nSCRIBE\n' >crew/scribe.md
+    printf -- '---\ndescription: Chats.\ntools: [remember]\n---\nHOST\n' >host.md
+    anthill knowledge pin "$(contribute work/clerk "Quote whole sentences.")" >/dev/null
+    sleep 1
+    anthill run clerk --input "$root/documents" --goal "What moves the sea?" --model open/m >/dev/null
+    env -i ./anthill --config anthill.toml run moods.md --rows moods.csv --model open/m >/dev/null 2>&1 &
+    table=$!
+    env -i ./anthill --config anthill.toml run crew --goal "Explore." --model open/m >/dev/null 2>&1 &
+    team=$!
+    anthill bundle push host.md >/dev/null
+    post conversations/ada/messages --data @- >/dev/null <<'EOF'
+{"text": "I live in Delft.", "settings": {"user": "ada", "job": {"name": "host", "bundle": "host", "model": "open/m"}}}
+EOF
+    post conversations/ada/messages --data '{"text": "I have a SLOW boat."}' >/dev/null
+    wait_until has_lines 4 listed/open.jsonl
+    sleep 2
+    kill -9 "$table" "$team"
+}
+
+has_lines() {
+    [ "$(wc -l <"$2")" = "$1" ]
 }
 
 contribute() {
@@ -430,7 +472,7 @@ if anthill help serve >/dev/null 2>&1; then
     printf '[telemetry]\nmetrics_addr = "127.0.0.1:0"\n[serve]\nlisten = "127.0.0.1:0"\n' >>anthill.toml
     extras="developer.key upload.json"
     if has_rollouts; then
-        printf '[serve.bundles]\nshop = "shop"\n' >>anthill.toml
+        printf 'drain = "1s"\n[serve.bundles]\nshop = "shop"\n' >>anthill.toml
         extras="$extras shop"
     fi
     daemon_data
