@@ -11,6 +11,7 @@ use anthill_contracts::job::artifact::{ArtifactVersion, Review};
 use anthill_contracts::job::budget::{Amount, Dimension};
 use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::job::plan::Plan;
+use anthill_contracts::job::prompts::TaskWarning;
 use anthill_contracts::job::step::StepRecord;
 use anthill_contracts::knowledge::signal::{Proposal, WORKER};
 use anthill_contracts::ports::tool::WriteOutcome;
@@ -92,6 +93,8 @@ pub enum AgentEvent {
     Calls(Arc<CallIntent>),
     /// It has sent or probed its write as ordered, and waits for the next order.
     Called(WriteOutcome),
+    /// The work or the verdict that it reports next has this warning.
+    Warned(TaskWarning),
     /// It has stopped as ordered by [`CallOrder::Stop`].
     Stopped,
     /// It has taken a step.
@@ -190,6 +193,7 @@ impl AgentEvent {
             | Self::Claims(..)
             | Self::Calls(_)
             | Self::Called(_)
+            | Self::Warned(_)
             | Self::StepTaken { .. } => false,
             Self::Posted { .. }
             | Self::Reviewed { .. }

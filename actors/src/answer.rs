@@ -15,6 +15,7 @@ use serde::Deserialize as _;
 use serde_json::Value;
 
 mod objects;
+pub mod written_calls;
 
 pub use objects::{Objects, objects};
 

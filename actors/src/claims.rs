@@ -17,7 +17,7 @@ const NAME_BYTES_MAX: usize = 512;
 pub fn spec() -> ToolSpec {
     let name = json!({
         "type": "string",
-        "description": "What the work is called by everyone who may come upon it, such as a path or an address.",
+        "description": "A name that every agent would give this work, such as a path or a URL.",
     });
     let schema = json!({
         "type": "object",
@@ -27,8 +27,7 @@ pub fn spec() -> ToolSpec {
     });
     ToolSpec {
         name: CLAIM_TOOL.to_owned(),
-        description: "Claims a piece of work before you begin it. Answers `yours`, or `taken` where another agent of this \
-                      job has claimed the same name: then leave it to that one."
+        description: "Claims a piece of work before you start it. Returns `yours`, or `taken` if another agent has it: then skip it."
             .to_owned(),
         schema: Arc::new(schema),
         effect: EffectClass::IdempotentWrite,

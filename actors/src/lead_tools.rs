@@ -155,8 +155,8 @@ impl LeadCall {
 
 /// Returns the descriptions of these tools and of `claim`.
 pub fn specs() -> Vec<ToolSpec> {
-    let name = of("string", "The name by which all agents of this job know it.");
-    let wait = of("number", "Longest wait. Default: 60.");
+    let name = of("string", "Its name, which all agents of this job share.");
+    let wait = of("number", "Maximum seconds to wait. Default: 60.");
     let hold = of(
         "number",
         "Time after which it expires unless you call again. Default: 300.",
@@ -184,7 +184,7 @@ pub fn specs() -> Vec<ToolSpec> {
         claims::spec(),
         spec(
             DELEGATE,
-            "Gives a subtask to another agent, paid from your budget, and returns its conclusion.",
+            "Gives a subtask to another agent, and returns its report. Calls in one response run in parallel, and use your budget.",
             &delegate,
             &["task"],
         ),

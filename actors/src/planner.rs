@@ -149,8 +149,12 @@ pub fn parse_plan(reply_text: &str, roles: &Roles) -> Result<Plan, Vec<String>> 
     }
     let contract = roles.planner().contract(false);
     let contract = contract.ok_or_else(|| vec!["plans have no contract".to_owned()])?;
-    let plan = parse_answer(reply_text, contract)
-        .map_err(|flaws| flaws.into_iter().map(|flaw| flaw.detail).collect::<Vec<String>>())?;
+    let plan = parse_answer(reply_text, contract).map_err(|flaws| {
+        flaws
+            .into_iter()
+            .map(|flaw| roles.worded(flaw.detail))
+            .collect::<Vec<String>>()
+    })?;
     let mut plan: Plan = serde_json::from_value(plan).map_err(|error| vec![error.to_string()])?;
     for node in plan.nodes.iter_mut().map(Arc::make_mut) {
         if !node.has_agent() {

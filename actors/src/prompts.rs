@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use anthill_bundle::Contract;
 use anthill_bundle::roles::{ReadyRole, Roles};
 use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::AgentFailure;
@@ -22,11 +23,11 @@ use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::job::wait::DELEGATE;
 use anthill_contracts::knowledge::signal::{Exposure, Polarity, Receipt, SelectionReason};
-use anthill_contracts::ports::model::{ModelRequest, ModelSettings};
+use anthill_contracts::ports::model::{ModelRequest, ModelSettings, Models, ToolChoice};
 use anthill_contracts::ports::native::Material;
 use anthill_contracts::ports::tool::{EffectClass, ToolSpec};
 use anthill_text::line::shortened;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::step_loop::{Asks, Turn};
 
@@ -34,15 +35,19 @@ mod assemble;
 mod body;
 mod class;
 mod compaction;
+mod draft;
 pub(crate) mod fence;
 pub(crate) mod history;
+mod pages;
 mod signals;
 mod turns;
+pub(crate) mod v1;
 
 pub use assemble::Prompts;
 pub(crate) use body::leading_header;
 pub use class::{bundle_class, model_family};
 pub use fence::wrap as fenced;
+pub use pages::prompt_tokens_max;
 pub use signals::{lines_of, ways_of};
 
 /// One piece of work for a model: what every request of an agent has in common.
@@ -72,6 +77,8 @@ pub struct WorkOrder {
     pub takes_lessons: bool,
     /// Most tokens of one prompt.
     pub context_tokens_max: u32,
+    /// The largest prompt that the model's context window can take, if that is known.
+    pub window_tokens: Option<u32>,
     /// Most tokens of one answer.
     pub answer_tokens_max: u32,
     /// Reasoning effort, temperature and tool choice.
@@ -136,6 +143,7 @@ impl WorkOrder {
             earlier: Vec::new(),
             takes_lessons: false,
             context_tokens_max: spec.work.context_tokens_max,
+            window_tokens: None,
             answer_tokens_max: spec.work.answer_tokens_max,
             settings: role.spec.settings.or(spec.work.settings()),
             is_of_map: false,
@@ -169,15 +177,23 @@ impl WorkOrder {
     fn offered(&self, tool: &ToolSpec) -> ToolSpec {
         let mut offered = tool.clone();
         if !tool.only_reads() && self.roles.own_tools().tools.contains_key(&tool.name) {
-            offered.description +=
-                " This tool changes things: in the message that calls it, say in one sentence why.";
+            offered.description += &self
+                .roles
+                .worded(" This tool has side effects: when you call it, give your reason in one sentence.");
         }
         let delegates = self.roles.bundle().delegates_of(&self.role.name);
-        if tool.name == DELEGATE && delegates.len() > 1 {
-            for role in delegates.into_iter().filter_map(|name| self.roles.get(name)) {
+        if tool.name == DELEGATE && (delegates.len() > 1 || !self.roles.is_v1()) {
+            for role in delegates.iter().filter_map(|name| self.roles.get(name)) {
                 offered
                     .description
                     .extend([" Role `", &role.name, "`: ", &role.spec.description]);
+            }
+        }
+        if tool.name == DELEGATE && !delegates.is_empty() && !self.roles.is_v1() {
+            let schema = Arc::make_mut(&mut offered.schema);
+            schema["properties"]["role"] = json!({ "type": "string", "enum": delegates });
+            if delegates.len() > 1 {
+                schema["required"] = json!(["role", "task"]);
             }
         }
         offered
@@ -214,9 +230,12 @@ impl WorkOrder {
     pub fn called_wrong(self, objections: &[Violation]) -> Self {
         let said = objections.iter().map(|flaw| match flaw.reason {
             ReasonCode::Stalled => {
-                format!("An earlier attempt got nowhere: {}. Go another way.", flaw.detail)
+                let note = self
+                    .roles
+                    .worded("An earlier attempt got stuck: {}. Try a different approach.");
+                note.replace("{}", &flaw.detail)
             }
-            _ => format!("Earlier work on this was wrong: {}", flaw.detail),
+            _ => self.roles.worded("An earlier answer to this task was rejected: ") + &flaw.detail,
         });
         let lines: Vec<String> = self.instructions.into_iter().chain(said).collect();
         Self {
@@ -230,7 +249,9 @@ impl WorkOrder {
     pub fn changing(self, target: Option<&Blob>) -> Self {
         let told = target.map(|target| {
             let text = fence::wrap(String::from_utf8_lossy(target.bytes()).trim());
-            format!("Your answer takes the place of this. Send all of it, with your change:\n{text}")
+            self.roles
+                .worded("Your answer replaces the text below. Return all of it, with your change:\n")
+                + &text
         });
         let lines: Vec<String> = self.instructions.into_iter().chain(told).collect();
         Self {
@@ -276,11 +297,23 @@ impl WorkOrder {
         warned
     }
 
+    /// Fits the work to its model's context window.
+    #[must_use]
+    pub fn within_window(mut self, models: &dyn Models) -> Self {
+        if !self.roles.is_v1() {
+            self.window_tokens = prompt_tokens_max(models, &self.model, self.answer_tokens_max);
+        }
+        self
+    }
+
     /// The same work with less, as its level says. Only workers have less: a verdict on a part of the work would be worth nothing.
     #[must_use]
     pub fn degraded(mut self, level: Level) -> Self {
         if level >= Level::ShortPrompts {
             self.context_tokens_max /= 2;
+            self.window_tokens = self
+                .window_tokens
+                .map(|window| window.min(self.context_tokens_max));
         }
         if level >= Level::OwnSources {
             let brought = &self.roles.own_tools().tools;
@@ -291,6 +324,18 @@ impl WorkOrder {
             self.tools.retain(stays);
         }
         self
+    }
+
+    /// The tools that may be called. Some servers ignore `tool_choice`, so `none` is enforced here.
+    fn callable_tools(&self) -> &[ToolSpec] {
+        if self.settings.tool_choice == Some(ToolChoice::None) {
+            return &[];
+        }
+        &self.tools
+    }
+
+    fn contract(&self) -> Option<&Contract> {
+        self.role.contract(self.takes_lessons)
     }
 
     /// The requests for this work; refused where the role's templates cannot be filled.
@@ -310,6 +355,13 @@ impl Asks for Prompts {
             return Some(compaction::summary_request(request));
         }
         (!self.needs_new_conversation(turns, manifest.tokens())).then_some(request)
+    }
+
+    fn lower_limit(&self, turns: &[Turn]) -> Option<u64> {
+        let tokens = self.assemble(turns).1.tokens();
+        let limit = tokens * 2 / 3;
+        let (_, shorter) = self.assemble(&[turns, &[Turn::TooLong(limit), Turn::NewConversation]].concat());
+        (shorter.tokens() <= tokens - tokens / 10).then_some(limit)
     }
 
     fn only_reads(&self, tool: &str) -> bool {

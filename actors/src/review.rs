@@ -7,6 +7,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use anthill_bundle::checks::{self, QUOTES};
 use anthill_bundle::roles::ReadyRole;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::AgentFailure;
@@ -16,6 +17,7 @@ use anthill_contracts::job::bundle::{CheckSpec, Run};
 use anthill_contracts::job::coverage::Coverage;
 use anthill_contracts::job::document::DocumentSlice;
 use anthill_contracts::job::plan::{Item, NodeKind, PlanNode};
+use anthill_contracts::job::prompts::TaskWarning;
 use anthill_contracts::job::protocol::{BeginTask, CheckInput};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::TaskCopy;
@@ -29,7 +31,7 @@ use proposal::Proposal;
 
 use crate::agent::{AgentEvent, Merged};
 use crate::plain::composer_of;
-use crate::prompts::WorkOrder;
+use crate::prompts::{WorkOrder, v1};
 use crate::step_agent::{AgentPorts, Answer, Behavior, Composed, Past, Prepared, replay};
 use crate::step_loop::Asks as _;
 use crate::worker::program::{begin_task, input};
@@ -75,6 +77,8 @@ pub struct CriticTask {
     pub receipt: Option<Receipt>,
     /// The outcome of the step in which a worker has scored this work.
     pub own_check: Option<Digest>,
+    /// The reasons for which its task's work was rejected before, whichever model made it.
+    pub earlier_reasons: Vec<ReasonCode>,
     /// What it has asked already in this round.
     pub past: Past,
 }
@@ -88,6 +92,8 @@ pub struct CriticBehavior {
     proposal: OnceLock<Proposal>,
     /// What comes of the task's copy of the workspace; filled by [`Behavior::prepare`].
     merge: OnceLock<Merge>,
+    /// Set if the work has no quotation to verify.
+    warning: OnceLock<TaskWarning>,
 }
 
 /// What is under review.
@@ -164,7 +170,8 @@ impl Behavior for CriticBehavior {
             let spec = &self.task.spec;
             let order = WorkOrder::new(spec, (&ports.roles, &role), material)
                 .for_critic(spec, &self.task.node)
-                .warned(self.task.receipt.as_ref());
+                .warned(self.task.receipt.as_ref())
+                .within_window(&*ports.models);
             // A critic prepares once; a second filling would bring the same.
             let _ = self.asked.set((role, verdict.score_milli));
             let prompts = order.prompts()?;
@@ -183,7 +190,11 @@ impl Behavior for CriticBehavior {
         Some(Arc::clone(&self.merge.get()?.files))
     }
 
-    fn compose<'a>(&'a self, _: &'a AgentPorts, answer: &'a Answer) -> BoxFuture<'a, Composed> {
+    fn warning(&self) -> Option<TaskWarning> {
+        self.warning.get().copied()
+    }
+
+    fn compose<'a>(&'a self, ports: &'a AgentPorts, answer: &'a Answer) -> BoxFuture<'a, Composed> {
         Box::pin(async move {
             let asked = self.asked.get();
             let contract = asked.and_then(|(role, _)| role.contract(false));
@@ -191,7 +202,8 @@ impl Behavior for CriticBehavior {
                 let failure = AgentFailure::defect("the critic's role has no contract for its verdict");
                 return Ok(AgentEvent::Failed { failure });
             };
-            let opinion = answer::parse_answer(&answer.text, contract)?;
+            let opinion = answer::parse_answer(&answer.text, contract)
+                .map_err(|found| v1::worded(&ports.roles, found))?;
             let opinion: OpinionAnswer = serde_json::from_value(opinion)
                 .map_err(|error| vec![violation(ReasonCode::ContractViolation, error.to_string())])?;
             Ok(self.reviewed(Verdict {
@@ -210,6 +222,7 @@ impl CriticBehavior {
             asked: OnceLock::new(),
             proposal: OnceLock::new(),
             merge: OnceLock::new(),
+            warning: OnceLock::new(),
         }
     }
 
@@ -278,7 +291,13 @@ impl CriticBehavior {
                     let check = ports.natives.check_named(name).cloned();
                     let check = check.ok_or_else(|| missing(author, Some(name)))?;
                     let work = work.clone();
-                    on_sources(ports, move |sources| check.check(&work, sources)).await??
+                    let body = work.body.clone();
+                    let found = on_sources(ports, move |sources| check.check(&work, sources)).await??;
+                    if name == QUOTES && found == Verdict::default() && !ports.roles.is_v1() {
+                        self.without_quotations(&body)
+                    } else {
+                        found
+                    }
                 }
                 CheckSpec::Program(program) => {
                     let input = self.check_input(ports, author, &work).await?;
@@ -302,7 +321,23 @@ impl CriticBehavior {
             // A program that says yes or no has measured that.
             verdict.score_milli.get_or_insert(SCORE_FULL);
         }
+        verdict.violations = v1::worded(&ports.roles, verdict.violations);
         Ok(verdict)
+    }
+
+    /// Judges work in which the `quotes` check has found nothing to verify.
+    fn without_quotations(&self, body: &Blob) -> Verdict {
+        let mut earlier = self.task.earlier_reasons.iter();
+        if earlier.any(|reason| *reason == ReasonCode::QuoteNotFound)
+            && let Some(verdict) = checks::reject_dropped_evidence(body.bytes())
+        {
+            return verdict;
+        }
+        // The task that made the work has the warning already.
+        if self.task.node.kind != NodeKind::Check {
+            let _ = self.warning.set(TaskWarning::NoQuotation);
+        }
+        Verdict::default()
     }
 
     /// The work with what it was made of, as a program reads it.

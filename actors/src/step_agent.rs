@@ -13,6 +13,7 @@ use anthill_bundle::roles::{ReadyRole, Roles};
 use anthill_contracts::id::{JobId, StepId, TaskId};
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::obstacle::Obstacle;
+use anthill_contracts::job::prompts::TaskWarning;
 use anthill_contracts::job::protocol::Begin;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::knowledge::signal::Proposal;
@@ -194,6 +195,11 @@ pub trait Behavior: Send + Sync {
 
     /// Returns the copy of the workspace that its tools work on, once it is prepared.
     fn workspace(&self) -> Option<Arc<dyn Workspace>> {
+        None
+    }
+
+    /// Returns the warning that its last report comes with.
+    fn warning(&self) -> Option<TaskWarning> {
         None
     }
 

@@ -44,6 +44,8 @@ pub enum Turn {
     Reply(Arc<ModelReply>),
     /// A tool that the model asked for has ended.
     Tool {
+        /// The number of its step within the task.
+        seq: u32,
         /// The call, with the id that the model gave it.
         call: Arc<ToolCall>,
         /// The outcome.
@@ -59,6 +61,8 @@ pub enum Turn {
     Wrote(Arc<ToolCall>),
     /// The conversation has outgrown its limit. A new one starts here, whose first message recounts the turns so far.
     NewConversation,
+    /// The provider rejected the request as too long. Later ones keep to this number of tokens.
+    TooLong(u64),
     /// A message of the user has arrived. It is shown after the results of the open calls.
     Steered(Steering),
 }
@@ -71,6 +75,11 @@ pub trait Asks {
     /// Returns the next question, or `None` if a new conversation must start because this one is too long.
     fn continuation(&self, turns: &[Turn]) -> Option<ModelRequest> {
         Some(self.question(turns))
+    }
+
+    /// Returns a lower limit for the question after these turns, unless nothing more may be left out of it.
+    fn lower_limit(&self, _turns: &[Turn]) -> Option<u64> {
+        None
     }
 
     /// Whether a tool only reads, so that a call of it is a search.
@@ -95,8 +104,8 @@ pub enum Recorded {
     NewConversation,
     /// The model replied.
     Reply(StepId, Box<ModelReply>),
-    /// A tool ended.
-    Tool(StepId, ToolCall, ToolOutput),
+    /// A tool ended, in the step with this id and number.
+    Tool(StepId, u32, ToolCall, ToolOutput),
     /// The last answer did not fit its contract.
     Misfit(Vec<Violation>),
     /// The critic rejected the last answer.
@@ -264,9 +273,9 @@ impl<P: Asks> Replay<P> {
                 self.talk.end_searches();
                 self.talk.hear(step_id, &reply.into())
             }
-            Recorded::Tool(step_id, call, output) => {
+            Recorded::Tool(step_id, seq, call, output) => {
                 self.talk.calls.pop_front();
-                self.talk.see(step_id, &Arc::new(call), &Arc::new(output))
+                self.talk.see(step_id, seq, &Arc::new(call), &Arc::new(output))
             }
             Recorded::Steered(messages) => {
                 self.talk.turns.extend(messages.into_iter().map(Turn::Steered));
@@ -374,7 +383,7 @@ impl<P: Asks> StepLoop<P> {
             (State::Taking(step_id, Action::Run(call, call_id)), LoopInput::ToolEnded(ended, output))
                 if ended == step_id =>
             {
-                let then = self.talk.see(step_id, &call, &output);
+                let then = self.talk.see(step_id, self.next_seq, &call, &output);
                 Some(self.record(step_id, Outcome::Returned(call, call_id, output), then))
             }
             (State::Recording(step_id, (next_id, action)), LoopInput::Durable(durable))
@@ -436,6 +445,12 @@ impl<P: Asks> Talk<P> {
         if reply.is_retried() {
             return Then::GoOn;
         }
+        if reply.is_too_long()
+            && let Some(limit) = self.prompts.lower_limit(&self.turns)
+        {
+            self.turns.extend([Turn::TooLong(limit), Turn::NewConversation]);
+            return Then::GoOn;
+        }
         if reply.is_summary {
             let text = reply.text.trim();
             if reply.stop == StopReason::End && !text.is_empty() {
@@ -460,8 +475,9 @@ impl<P: Asks> Talk<P> {
     }
 
     /// Takes the outcome of a tool in. One tool takes the answer itself, so that nothing is left to ask.
-    fn see(&mut self, step_id: StepId, call: &Arc<ToolCall>, output: &Arc<ToolOutput>) -> Then {
+    fn see(&mut self, step_id: StepId, seq: u32, call: &Arc<ToolCall>, output: &Arc<ToolOutput>) -> Then {
         self.turns.push(Turn::Tool {
+            seq,
             call: Arc::clone(call),
             output: Arc::clone(output),
         });
@@ -516,6 +532,7 @@ impl<P: Asks> Talk<P> {
                 | Turn::Steered(_)
                 | Turn::Summary(_)
                 | Turn::Wrote(_)
+                | Turn::TooLong(_)
                 | Turn::NewConversation,
             )
             | None => String::new(),

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use anthill_bundle::join::JOIN;
-use anthill_bundle::roles::ReadyRole;
+use anthill_bundle::roles::{ReadyRole, Roles};
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::id::{ArtifactId, StepId, TaskId, ToolCallId};
@@ -19,13 +19,14 @@ use anthill_contracts::job::document::Skipped;
 use anthill_contracts::job::level::Level;
 use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::job::plan::{Item, PlanNode};
+use anthill_contracts::job::prompts::TaskWarning;
 use anthill_contracts::job::protocol::EarlierEffect;
 use anthill_contracts::job::shape::Part;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::TaskCopy;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::knowledge::signal::{Proposal, Receipt};
-use anthill_contracts::ports::native::{AnswerError, Answered, Composition, NativeError, TaskView};
+use anthill_contracts::ports::native::{AnswerError, Answered, Composition, Material, NativeError, TaskView};
 use anthill_contracts::ports::program::Speech;
 use anthill_contracts::ports::sources::{Listing, Sources};
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
@@ -35,12 +36,12 @@ use futures::future::BoxFuture;
 use serde_json::Value;
 
 use crate::agent::AgentEvent;
-use crate::answer;
+use crate::answer::{self, written_calls};
 use crate::gate::Origin;
 use crate::inbox::Listener;
 use crate::plain::composer_of;
 use crate::program_loop::Writes;
-use crate::prompts::WorkOrder;
+use crate::prompts::{WorkOrder, v1};
 use crate::step_agent::{AgentPorts, Answer, Behavior, Composed, POST_ARTIFACT, Past, Prepared, replay};
 use crate::step_loop::Ending;
 
@@ -139,6 +140,8 @@ pub struct WorkerBehavior {
     workspace: OnceLock<Arc<dyn Workspace>>,
     /// Documents of which its tools have shown it something.
     opened: Mutex<BTreeSet<String>>,
+    /// Set if its peers' statements were cut.
+    warning: OnceLock<TaskWarning>,
     /// The worker that has leased its task, until it is prepared.
     listener: Mutex<Option<Listener>>,
 }
@@ -164,6 +167,8 @@ struct Gathered {
     work: Arc<dyn Composition>,
     /// The version of its artifact that it builds on, if there is one.
     newest: Option<Arc<ArtifactVersion>>,
+    /// The names of the tools that its model is offered.
+    tools: Vec<String>,
 }
 
 impl Covered {
@@ -264,22 +269,23 @@ impl Behavior for WorkerBehavior {
                 }
             };
             let material = work.material();
-            let started = match &role.spec.run {
-                Run::Program(program) => {
-                    Some(program::start(ports, (self, &role), (program, &material)).await?)
-                }
-                Run::Tool(tool) => Some(call::start(ports, (self, &role), (tool, &material)).await?),
-                Run::Worker(worker) => Some(
-                    program::hand_to_worker(ports, (self, &role), (worker.seconds_max, &material)).await?,
-                ),
-                Run::Model | Run::Native(_) => None,
-            };
+            let started = self.start_program(ports, &role, &material).await?;
             let node = self.instructed(ports).await?;
+            // An attempt prepares once, and a second time would gather the same.
+            let gather = |tools| {
+                let role = Arc::clone(&role);
+                let _ = self.gathered.set(Gathered {
+                    role,
+                    work,
+                    newest,
+                    tools,
+                });
+            };
             if let Some(mut started) = started {
                 if let Prepared::Run(program) = &mut started {
                     program.begin.task.instructions.clone_from(&node.instructions);
                 }
-                let _ = self.gathered.set(Gathered { role, work, newest });
+                gather(Vec::new());
                 return Ok(started);
             }
             let earlier = match &self.task.refused {
@@ -295,10 +301,11 @@ impl Behavior for WorkerBehavior {
                 .changing(target.as_ref())
                 .after(earlier)
                 .shown(self.task.receipt.as_ref())
+                .within_window(&*ports.models)
                 .degraded(self.task.level);
-            // An attempt prepares once; a second filling would bring the same.
-            let _ = self.gathered.set(Gathered { role, work, newest });
-            let replay = replay((self, ports), &self.task.past, order.prompts()?).await?;
+            let prompts = order.prompts()?;
+            gather(prompts.tools().iter().map(|tool| tool.name.clone()).collect());
+            let replay = replay((self, ports), &self.task.past, prompts).await?;
             Ok(Prepared::Ask { replay })
         })
     }
@@ -309,6 +316,12 @@ impl Behavior for WorkerBehavior {
                 let failure = AgentFailure::defect("nothing was gathered");
                 return Ok(AgentEvent::Failed { failure });
             };
+            if !ports.roles.is_v1()
+                && let Some(violation) =
+                    written_calls::violation(&answer.text, &gathered.tools, gathered.role.contract(false))
+            {
+                return Err(vec![violation]);
+            }
             let lessons = if self.task.spec.knowledge.used {
                 answer::lessons(&answer.text)
             } else {
@@ -316,7 +329,7 @@ impl Behavior for WorkerBehavior {
             };
             let made = self.body_of(ports, gathered, answer).await;
             let model = self.task.spec.model.to_string();
-            event_of(made, |body| {
+            event_of(made, &ports.roles, |body| {
                 let from = (&*gathered.role, gathered.newest.as_deref());
                 self.posted(from, answer.step_id, (body, model), lessons)
             })
@@ -335,7 +348,7 @@ impl Behavior for WorkerBehavior {
                 return Ok(AgentEvent::Failed { failure });
             };
             let made = self.body_of_work(ports, gathered, work).await;
-            event_of(made, |body| {
+            event_of(made, &ports.roles, |body| {
                 let from = (&*gathered.role, gathered.newest.as_deref());
                 self.posted(from, step_id, (body, A_PROGRAM.to_owned()), lessons)
             })
@@ -344,6 +357,10 @@ impl Behavior for WorkerBehavior {
 
     fn workspace(&self) -> Option<Arc<dyn Workspace>> {
         self.workspace.get().cloned()
+    }
+
+    fn warning(&self) -> Option<TaskWarning> {
+        self.warning.get().copied()
     }
 
     fn observe(&self, call: &ToolCall, output: &ToolOutput) {
@@ -389,8 +406,26 @@ impl WorkerBehavior {
             gathered: OnceLock::new(),
             workspace: OnceLock::new(),
             opened: Mutex::default(),
+            warning: OnceLock::new(),
             listener: Mutex::default(),
         }
+    }
+
+    /// Starts what runs the role, unless a model does.
+    async fn start_program(
+        &self,
+        ports: &AgentPorts,
+        role: &Arc<ReadyRole>,
+        material: &Material,
+    ) -> Result<Option<Prepared>, AgentFailure> {
+        Ok(Some(match &role.spec.run {
+            Run::Program(program) => program::start(ports, (self, role), (program, material)).await?,
+            Run::Tool(tool) => call::start(ports, (self, role), (tool, material)).await?,
+            Run::Worker(worker) => {
+                program::hand_to_worker(ports, (self, role), (worker.seconds_max, material)).await?
+            }
+            Run::Model | Run::Native(_) => return Ok(None),
+        }))
     }
 
     /// Returns its node, with the instructions for a speaker or a judge.
@@ -401,7 +436,11 @@ impl WorkerBehavior {
         if node.part.is_none() {
             return Ok(Arc::clone(node));
         }
-        peers::instruct(ports, node, peers, &spec.all_params()).await
+        let (node, is_cut) = peers::instruct(ports, node, peers, spec).await?;
+        if is_cut {
+            let _ = self.warning.set(TaskWarning::InputUnread);
+        }
+        Ok(node)
     }
 
     fn take_listener(&self) -> Option<Listener> {
@@ -441,7 +480,7 @@ impl WorkerBehavior {
         // It takes no step, so its version is named after the round.
         let round = u32::try_from(self.task.past.rejected.len()).unwrap_or(u32::MAX);
         let step_id = StepId::derive(self.task.task_id, round);
-        let news = event_of(made, |body| {
+        let news = event_of(made, &ports.roles, |body| {
             let from = (&**role, newest.as_deref());
             self.posted(from, step_id, (body, NO_MODEL.to_owned()), Vec::new())
         });
@@ -475,8 +514,8 @@ impl WorkerBehavior {
         };
         let value = match gathered.role.contract(takes_lessons) {
             Some(contract) => answer::parse_answer(text, contract).map_err(|mut violations| {
-                // The prompt of a row has no schema, and a server may ignore that of the request.
-                if self.task.spec.rows.is_some() {
+                // In that version, the prompt of a row has no schema.
+                if self.task.spec.rows.is_some() && ports.roles.is_v1() {
                     violations.push(Violation {
                         reason: ReasonCode::ContractViolation,
                         detail: format!("expected this JSON Schema: {}", contract.schema.schema),
@@ -603,6 +642,7 @@ fn is_short(answer: &Value) -> bool {
 /// The last word that follows from what was made.
 fn event_of(
     made: Result<Vec<u8>, AnswerError>,
+    roles: &Roles,
     posted: impl FnOnce(Vec<u8>) -> AgentEvent,
 ) -> Result<AgentEvent, Vec<Violation>> {
     match made {
@@ -614,7 +654,7 @@ fn event_of(
             ),
         }]),
         Ok(body) => Ok(posted(body)),
-        Err(AnswerError::Violations(violations)) => Err(violations),
+        Err(AnswerError::Violations(violations)) => Err(v1::worded(roles, violations)),
         Err(AnswerError::Hindered(NativeError::Failure(failure))) => Ok(AgentEvent::Failed { failure }),
         Err(AnswerError::Hindered(NativeError::Changed(paths))) => Ok(AgentEvent::InputsChanged { paths }),
     }

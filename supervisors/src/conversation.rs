@@ -29,6 +29,12 @@ const HOPS_MAX: u32 = 8;
 const TURNS_MAX: usize = 50;
 /// The latest turns, which a summary leaves as they are unless they are long.
 const TURNS_KEPT: usize = 2;
+/// The lowest limit that a rejected prompt leads to. The cause may have been a long result, and not the history.
+const CONTEXT_TOKENS_MIN: usize = 2048;
+/// What later prompts have in place of a message that was filtered.
+const WITHDRAWN: &str = "[A message was removed here, because the model's provider rejected it.]";
+/// The start of the reply of a turn that wrote none.
+const NO_REPLY: &str = "[No reply";
 
 /// On whose behalf a turn runs.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -57,6 +63,19 @@ pub enum Attachment {
     Pause(u64),
     /// The reminders after a turn.
     Reminders(BTreeMap<String, Reminder>),
+    /// The same, with what the turn has shown about its model. It needs event format 18.
+    Outcome(BTreeMap<String, Reminder>, ModelFeedback),
+}
+
+/// What a turn has shown about the history that its model accepts.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ModelFeedback {
+    /// Whether a content filter or the model rejected the turn.
+    pub is_filtered: bool,
+    /// Whether the provider rejected one of its prompts as too long.
+    pub was_too_long: bool,
+    /// The largest prompt that the model's known window can take, if that is below the job's limit.
+    pub window_tokens: Option<u32>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -130,6 +149,9 @@ pub struct Conversation {
     /// Whether the settings are from a caller who may not name the machine's paths; unknown in the first format.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     has_remote_settings: Option<bool>,
+    /// The context limit that its model has turned out to have, if that is below the job's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    context_tokens: Option<usize>,
 }
 
 impl Conversation {
@@ -275,8 +297,8 @@ impl Conversation {
             },
             Some(first) => {
                 let has_model = *settings.job.usual_model(None) != ModelName::default();
-                let needs_summary =
-                    has_model && !self.has_tried_summary && exceeds(&self.context.history, &settings.job, 4);
+                let is_long = exceeds(&self.context.history, self.context_limit(&settings.job), 4);
+                let needs_summary = has_model && !self.has_tried_summary && is_long;
                 ConversationEvent::Started {
                     to: (!needs_summary).then_some(first.seq),
                 }
@@ -374,7 +396,12 @@ impl Conversation {
             }
         };
         let steers = if_busy == IfBusy::Steer && settings.is_none();
-        if settings.is_some() {
+        if let Some(new) = &settings {
+            self.context_tokens.take_if(|_| {
+                self.settings
+                    .as_ref()
+                    .is_some_and(|old| old.job.model != new.job.model)
+            });
             self.settings = settings;
             self.has_remote_settings = Some(!sender.caller.is_owner);
         }
@@ -399,6 +426,10 @@ impl Conversation {
         })
     }
 
+    fn context_limit(&self, job: &JobSpec) -> usize {
+        (job.work.context_tokens_max as usize).min(self.context_tokens.unwrap_or(usize::MAX))
+    }
+
     fn start(&self, to: Option<u64>, notes: BTreeMap<String, String>) -> Option<Turn> {
         let settings = self.settings.as_ref()?;
         let message = self.mailbox.front()?;
@@ -412,8 +443,16 @@ impl Conversation {
         let mut spec = JobSpec::clone(&settings.job);
         if to.is_none() {
             let older = context.history.len().saturating_sub(TURNS_KEPT);
-            if !exceeds(&context.history[older..], &spec, 2) {
+            if !exceeds(&context.history[older..], self.context_limit(&spec), 2) {
                 context.history.truncate(older);
+            }
+            // A small window takes a long history in several summaries.
+            while context.history.len() > 1
+                && self
+                    .context_tokens
+                    .is_some_and(|limit| exceeds(&context.history, limit, 12))
+            {
+                context.history.pop();
             }
         }
         // People paste text with escape codes, which a goal must not have.
@@ -438,6 +477,16 @@ impl Conversation {
         })
     }
 
+    fn learn_context_limit(&mut self, turn: &Turn, feedback: ModelFeedback) {
+        let rejected = turn.spec.conversation.as_ref().filter(|_| feedback.was_too_long);
+        let rejected = rejected.map(|context| (bytes_of(&context.history) / 4).max(CONTEXT_TOKENS_MIN));
+        let window = feedback.window_tokens.map(|tokens| tokens as usize);
+        self.context_tokens = [self.context_tokens, rejected, window]
+            .into_iter()
+            .flatten()
+            .min();
+    }
+
     fn end(&mut self, end: TurnEnd, attachment: Attachment) {
         if let Some(shared) = self.shared_end.take() {
             let answered = self.mailbox.pop_front().map(|first| first.seq);
@@ -452,6 +501,12 @@ impl Conversation {
         else {
             return;
         };
+        let (reminders, feedback) = match attachment {
+            Attachment::Reminders(reminders) => (Some(reminders), ModelFeedback::default()),
+            Attachment::Outcome(reminders, feedback) => (Some(reminders), feedback),
+            _ => (None, ModelFeedback::default()),
+        };
+        self.learn_context_limit(&turn, feedback);
         let context = &mut self.context;
         self.spent = self.spent.plus(end.spent);
         self.has_tried_summary = turn.to.is_none();
@@ -464,10 +519,11 @@ impl Conversation {
             {
                 context.history.drain(..summarized.history.len());
                 context.summary = end.text;
+                self.has_tried_summary = self.context_tokens.is_none();
             }
             return;
         }
-        if let Attachment::Reminders(reminders) = attachment {
+        if let Some(reminders) = reminders {
             self.reminder_senders
                 .retain(|name, _| reminders.contains_key(name));
             for (name, reminder) in reminders
@@ -500,38 +556,77 @@ impl Conversation {
                 .take(end.steered.len())
                 .flat_map(|queued| ["\n\n", &queued.text]),
         );
-        let status = serde_json::json!(end.status);
-        let remark = match end.status {
-            _ if end.text.trim().is_empty() => format!("[No reply: the turn's status is {status}]"),
-            JobStatus::Succeeded => String::new(),
-            _ => format!(" [Cut off: the turn's status is {status}]"),
-        };
+        let remark = remark_on(&end);
         context.history.push(PastTurn {
             message,
             calls: end.calls,
             reply: [end.preface, end.text, remark].concat(),
         });
+        if feedback.is_filtered {
+            withdraw(&mut context.history);
+        }
         // This is reached without a model for summaries, or if they keep failing.
-        while exceeds(&context.history[..context.history.len() - 1], &turn.spec, 12) {
+        let limit = turn.spec.work.context_tokens_max as usize;
+        while exceeds(&context.history[..context.history.len() - 1], limit, 12) {
             context.history.remove(0);
             context.omitted += 1;
         }
     }
 }
 
-/// Whether turns take more than this many sixteenths of a job's context, at four bytes for a token, or are as much too many.
-fn exceeds(turns: &[PastTurn], job: &JobSpec, sixteenths: usize) -> bool {
-    let of_calls: usize = turns
+/// Returns what the history says after a reply that is missing or unfinished.
+fn remark_on(end: &TurnEnd) -> String {
+    let status = serde_json::json!(end.status);
+    match end.status {
+        _ if end.text.trim().is_empty() => format!("{NO_REPLY}: the turn's status is {status}]"),
+        JobStatus::Succeeded => String::new(),
+        _ => format!(" [Cut off: the turn's status is {status}]"),
+    }
+}
+
+/// Removes the text of the last turn, which was filtered, and of the unanswered ones before it, so that later prompts pass the filter.
+///
+/// Its calls stay, so that the agent repeats no write. If the filter keeps rejecting turns, the cause lies further back: then their
+/// arguments go too, and after that one answered turn each time.
+fn withdraw(history: &mut [PastTurn]) {
+    let Some((last, earlier)) = history.split_last_mut() else {
+        return;
+    };
+    let withdrawn = earlier
         .iter()
-        .flat_map(|turn| &turn.calls)
-        .map(|call| call.arguments.len() + call.result.len())
-        .sum();
-    let of_texts: usize = turns
+        .rev()
+        .take_while(|turn| turn.message == WITHDRAWN)
+        .count();
+    let unanswered = earlier
         .iter()
-        .map(|turn| turn.message.len() + turn.reply.len())
-        .sum();
-    4 * (of_calls + of_texts) > sixteenths * job.work.context_tokens_max as usize
-        || 4 * turns.len() > sixteenths * TURNS_MAX
+        .rev()
+        .take_while(|turn| turn.reply.starts_with(NO_REPLY))
+        .count();
+    let count = unanswered + usize::from(withdrawn >= 2);
+    for turn in earlier.iter_mut().rev().take(count).chain([last]) {
+        let was_withdrawn = turn.message == WITHDRAWN;
+        WITHDRAWN.clone_into(&mut turn.message);
+        turn.reply = format!("{NO_REPLY}]");
+        for call in &mut turn.calls {
+            call.result.clear();
+            if was_withdrawn {
+                call.arguments.clear();
+            }
+        }
+    }
+}
+
+fn bytes_of(turns: &[PastTurn]) -> usize {
+    let calls = turns.iter().flat_map(|turn| &turn.calls);
+    let texts = turns.iter().map(|turn| turn.message.len() + turn.reply.len());
+    texts
+        .chain(calls.map(|call| call.arguments.len() + call.result.len()))
+        .sum()
+}
+
+/// Whether turns take more than this many sixteenths of a context, at four bytes for a token, or are as much too many.
+fn exceeds(turns: &[PastTurn], context_tokens: usize, sixteenths: usize) -> bool {
+    4 * bytes_of(turns) > sixteenths * context_tokens || 4 * turns.len() > sixteenths * TURNS_MAX
 }
 
 /// Returns the end of a turn that has no job.

@@ -66,6 +66,7 @@ mod choices;
 mod draft;
 mod outcome_replay;
 mod parked;
+mod prompts;
 mod resuming;
 mod rows;
 mod runs;
@@ -181,6 +182,7 @@ pub struct Node {
     knowledge: KnowledgeHandle,
     outcome_replay: OutcomeReplay,
     workers: Arc<OnceLock<Weak<dyn WorkerDirectory>>>,
+    format_check: Arc<OnceLock<prompts::FormatCheck>>,
 }
 
 impl Node {
@@ -248,11 +250,8 @@ impl Node {
             },
         };
         info!(node_id = %arguments.node_id, "node started");
-        let outcome_replay = OutcomeReplay::begin(
-            Arc::clone(&arguments.store),
-            knowledge.clone(),
-            arguments.clock.now(),
-        );
+        let now = arguments.clock.now();
+        let outcome_replay = OutcomeReplay::begin(Arc::clone(&arguments.store), knowledge.clone(), now);
         Ok(Self {
             arguments,
             services,
@@ -264,6 +263,7 @@ impl Node {
             knowledge,
             outcome_replay,
             workers: Arc::default(),
+            format_check: Arc::default(),
         })
     }
 
@@ -340,8 +340,15 @@ impl Node {
         if job_id.is_call() {
             return self.start_call(job_id, spec, &bundle).await.map(Some);
         }
+        let version = Box::pin(self.prompt_version(&provenance)).await?;
+        let roles = bundle.roles.as_of(version);
+        let spec = if is_fork {
+            spec
+        } else {
+            self.with_fitting_chunks(spec, &roles)
+        };
         let sources = self.open(&spec, Listing::Demanded).await?;
-        let (spec, table) = Box::pin(self.load_table(Some(job_id), spec, &bundle.roles)).await?;
+        let (spec, table) = Box::pin(self.load_table(Some(job_id), spec, &roles)).await?;
         let (spec, copy) = if is_fork {
             (spec, Vec::new())
         } else {
@@ -358,7 +365,7 @@ impl Node {
         let choices = choices.into_iter().map(|choice| JobEvent::ChoiceMade {
             choice: Box::new(choice),
         });
-        let opening: Vec<JobEvent> = origin.into_iter().chain(choices).collect();
+        let opening: Vec<JobEvent> = origin.into_iter().chain(choices).chain(version.event()).collect();
         let files = spec.bundle.as_ref().map_or_else(Vec::new, |_| bundle.bodies());
         let blobs = [files, copy, table].concat();
         if start == JobStart::Later {
@@ -395,6 +402,7 @@ impl Node {
         let spec = planner::with_rows_plan(spec, bundle.roles.bundle())?;
         planner::validate_spec(&spec, &bundle.roles)?;
         let (spec, bundle, choices) = Box::pin(self.choose(spec, bundle)).await?;
+        let spec = self.with_fitting_chunks(spec, &bundle.roles);
         let sources = self.open(&spec, Listing::Spared).await?;
         let (spec, _) = self.load_table(None, spec, &bundle.roles).await?;
         let models = Arc::clone(&self.arguments.models);

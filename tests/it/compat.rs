@@ -5,5 +5,6 @@
 mod data;
 pub(crate) mod fixture;
 mod newer;
+mod prompts;
 mod surface;
 mod upgrade;

@@ -324,7 +324,11 @@ fn a_long_history_is_summarized_for_the_model_and_whole_in_the_log() {
     rig.send("a", &json!({ "text": "hi" }));
     assert_eq!(rig.reply("a", 2)["text"], "re: hi");
     assert!(rig.model.calls()[1].user().contains(&long));
-    assert!(rig.prompt().len() < 1000 && rig.prompt().contains("Summary of older turns: re: Summarize"));
+    assert!(
+        rig.prompt().len() < 1000
+            && rig.prompt().contains("Summary of the earlier conversation")
+            && rig.prompt().contains("re: Summarize")
+    );
     assert_eq!(rig.reply("a", 1)["text"], format!("re: {long}"));
 }
 

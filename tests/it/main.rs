@@ -24,6 +24,7 @@ mod main_job;
 mod manual;
 mod models;
 mod node;
+mod prompts;
 mod reference;
 mod rollouts;
 mod routing;

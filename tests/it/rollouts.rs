@@ -30,7 +30,7 @@ impl Notes {
                 call.says(r#"{"is_brief": true}"#)
             }
             system if system.contains("Dawdle") => Response::raw("").then_pause(Duration::from_mins(5)),
-            system => call.says(json!({ "is_brief": system.contains("brief") }).to_string()),
+            system => call.says(json!({ "is_brief": system.contains(" brief") }).to_string()),
         });
         let dear = model
             .config(Protocol::Openai, "")

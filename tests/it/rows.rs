@@ -83,7 +83,10 @@ fn cells_reach_the_model_unchanged_and_stay_text_in_every_format() {
         + call.body()["response_format"]["json_schema"]["schema"]
             .to_string()
             .len();
-    assert_eq!(call.system(), "Label `text`.");
+    assert_eq!(
+        call.system(),
+        "Label `text`.\n\nGive your final answer as one JSON object, with no other text. Its fields:\n- \"label\" (string)"
+    );
     assert!(
         call.bytes().len() - own <= 400 && !call.user().contains("-5"),
         "{}",
@@ -117,7 +120,9 @@ fn json_keeps_its_values_and_fields_keep_their_order() {
         format!(r#"{row},"urgent":true,"kind":"no","count":[2],"status":"succeeded","error":null}}"#)
     );
     let call = &team.model.calls()[0];
-    assert!(call.user().contains("12345678901234567890123") && call.system() == "1 `Order ID` `z`");
+    assert!(
+        call.user().contains("12345678901234567890123") && call.system().starts_with("1 `Order ID` `z`\n")
+    );
 }
 
 #[test]

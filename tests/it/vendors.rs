@@ -5,6 +5,7 @@ use anthill_kit::finished::Finished;
 use anthill_kit::vendor::{Prompt, Reply, Vendor};
 use serde_json::{Value, json};
 
+mod cache_benchmark;
 mod caching;
 mod history;
 mod limits;

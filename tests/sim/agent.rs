@@ -235,7 +235,7 @@ fn recorded(step: &StepRecord, store: &SimStore) -> Result<Recorded, Breach> {
         StepKind::Model { .. } => Recorded::Reply(step.step_id, read(store, step.answer)?),
         StepKind::Tool { .. } => {
             let call = read(store, step.request)?;
-            Recorded::Tool(step.step_id, call, read(store, step.answer)?)
+            Recorded::Tool(step.step_id, step.seq, call, read(store, step.answer)?)
         }
     })
 }

@@ -81,17 +81,23 @@ pub(super) struct Found {
 
 impl KnowledgeHandle {
     /// Chooses lessons for an external agent. Returns when the receipt is durable.
+    ///
+    /// If `repeats` is a receipt of the same caller for the same kind of task, that is returned instead.
     pub async fn recall_external(
         &self,
         recall: ExternalRecall,
-        has_episode: bool,
+        repeats: Option<ReceiptId>,
     ) -> Result<Recalled, KnowledgeError> {
         let mut earlier = None;
-        if has_episode {
-            earlier = self
-                .find(recall.ask.receipt_id)
-                .await?
-                .map(|found| Box::new(found.run.receipt));
+        if let Some(receipt_id) = repeats {
+            let is_own = |receipt: &Receipt| {
+                let caller = receipt.external.as_ref().map(|run| &run.caller);
+                receipt.tenant == recall.ask.tenant
+                    && receipt.scope == recall.ask.scope
+                    && caller == Some(&recall.caller)
+            };
+            let found = self.find(receipt_id).await?;
+            earlier = found.map(|found| found.run.receipt).filter(is_own).map(Box::new);
         }
         let vector = match &self.embedder {
             Some(embedder) => meaning::of_task(&**embedder, &recall.ask).await,

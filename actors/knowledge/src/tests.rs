@@ -608,7 +608,7 @@ async fn an_unreported_receipt_expires() {
             1,
         );
         let receipt = handle
-            .recall_external(recall, false)
+            .recall_external(recall, None)
             .await
             .expect("a receipt")
             .receipt;

@@ -103,7 +103,7 @@ impl Search {
             }
             Some(Err(error)) if error.is_eof() && is_meant => {
                 self.work += (text.len() - start) as u64;
-                self.cut = Some(format!("the JSON of the answer ends too early: {error}"));
+                self.cut = Some(format!("the answer's JSON is incomplete: {error}"));
                 text.len()
             }
             Some(Err(error)) => {
@@ -176,7 +176,7 @@ impl Search {
         if self.values.is_empty() {
             self.values = self.before;
         }
-        let none = || "the answer holds no JSON object".to_owned();
+        let none = || "the answer contains no JSON object".to_owned();
         let flaw = self.cut.or(self.broken);
         Objects {
             flaw: flaw.or_else(|| self.values.is_empty().then(none)),

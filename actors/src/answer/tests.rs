@@ -1,6 +1,7 @@
 //! What models write around their answers, and what is told of answers that are none.
 
 use anthill_bundle::{Contract, schema_of};
+use anthill_contracts::job::prompts::PromptVersion;
 use anthill_contracts::ports::model::OpinionAnswer;
 use serde_json::json;
 
@@ -43,11 +44,14 @@ fn refused_answers_say_where_they_are_wrong() {
     }));
     let long = " ".repeat(ANSWER_BYTES_MAX + 1);
     let refused: [(&str, &str); 7] = [
-        ("", "contract_violation: the answer holds no JSON object"),
-        ("I cannot.", "contract_violation: the answer holds no JSON object"),
+        ("", "contract_violation: the answer contains no JSON object"),
+        (
+            "I cannot.",
+            "contract_violation: the answer contains no JSON object",
+        ),
         (
             "{\"claims\": [{\"text\": \"Ants",
-            "contract_violation: the JSON of the answer ends too early",
+            "contract_violation: the answer's JSON is incomplete",
         ),
         (
             "{\"claims\": oops}",
@@ -119,11 +123,17 @@ fn lessons_are_no_part_of_the_work() {
         "properties": { "answer": { "type": "string" } },
     });
     let own = contract(strict);
-    let teaching = own.with_lessons().expect("it has room for a field");
+    let teaching = own
+        .with_lessons(PromptVersion::CURRENT)
+        .expect("it has room for a field");
     let text = r#"{"answer": "yes", "lessons": [{"polarity": "do", "text": "Ask."}]}"#;
     assert!(parse_answer(text, &own).is_err());
     assert_eq!(parse_answer(text, &teaching), Ok(json!({ "answer": "yes" })));
-    assert!(contract(json!({ "type": "object" })).with_lessons().is_none());
+    assert!(
+        contract(json!({ "type": "object" }))
+            .with_lessons(PromptVersion::CURRENT)
+            .is_none()
+    );
 }
 
 #[test]

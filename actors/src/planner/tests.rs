@@ -429,7 +429,7 @@ fn a_models_plan_is_read_with_patience() {
     let plan = parse_plan(text, roles()).expect("the plan fits its schema");
     assert_eq!(validated(&plan, &shaped(Shape::Model), 1), Vec::<String>::new());
     let table = [
-        ("no plan".to_owned(), "the answer holds no JSON object"),
+        ("no plan".to_owned(), "the answer contains no JSON object"),
         (
             r#"{"nodes": [{"id": "a", "kind": "magic"}]}"#.to_owned(),
             "/nodes/0/kind:",

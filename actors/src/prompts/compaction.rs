@@ -30,7 +30,7 @@ pub(super) fn shown<'a>(turns: &'a [Turn], roles: &Roles) -> Cow<'a, [Turn]> {
             .is_some_and(|tool| tool.effect.writes())
     };
     let effects = replaced.iter().filter_map(|turn| match turn {
-        Turn::Tool { call, output } if output.ok && writes(&call.tool) => Some(Turn::Wrote(call.clone())),
+        Turn::Tool { call, output, .. } if output.ok && writes(&call.tool) => Some(Turn::Wrote(call.clone())),
         Turn::Steered(_) => Some(turn.clone()),
         _ => None,
     });

@@ -1,10 +1,9 @@
 //! What others have learned, as a part of a prompt.
 //!
-//! The words of signals were written by agents, so they stand within a fence as the text of files does: who plants
-//! a signal gains no voice above the rules. Each is one line. A warning is told as a constraint, because a model that
-//! reads of a bad way is drawn to it. Where nothing was shown there is no section, and the prompt is what it was.
+//! Agents wrote the signals, so each is one line within a fence that it cannot close. The labels claim no evidence, because a new
+//! lesson is shown in order to test it. Without signals there is no section.
 
-use anthill_bundle::roles::ReadyRole;
+use anthill_bundle::roles::{ReadyRole, Roles};
 use anthill_contracts::job::bundle::Bundle;
 use anthill_contracts::knowledge::line::lesson_line;
 use anthill_contracts::knowledge::signal::{Exposure, GUARD_SCHEMA, Polarity, Receipt, SignalBody};
@@ -20,22 +19,26 @@ pub(super) fn lines(order: &WorkOrder) -> String {
     );
     let ways = ways
         .iter()
-        .map(|(name, way)| format!("- To be tried now: `{name}` is {way}"));
-    let lines = order.signals.iter().filter_map(line).chain(ways);
+        .map(|(name, way)| format!("{}`{name}` is {way}", order.roles.worded("- For this task, ")));
+    let lines = order
+        .signals
+        .iter()
+        .filter_map(|exposure| line(exposure, &order.roles))
+        .chain(ways);
     lines.collect::<Vec<_>>().join("\n")
 }
 
 /// The same, one by one, for a program that is shown what a receipt has kept.
-pub fn lines_of(receipt: Option<&Receipt>) -> Vec<String> {
+pub fn lines_of(receipt: Option<&Receipt>, roles: &Roles) -> Vec<String> {
     let exposures = receipt.into_iter().flat_map(|receipt| &receipt.exposures);
     exposures
         .filter(|exposure| exposure.kept)
-        .filter_map(line)
+        .filter_map(|exposure| line(exposure, roles))
         .map(|line| line.trim_start_matches("- ").to_owned())
         .collect()
 }
 
-fn line(exposure: &Exposure) -> Option<String> {
+fn line(exposure: &Exposure, roles: &Roles) -> Option<String> {
     let words = match &exposure.body {
         SignalBody::Text { text } => lesson_line(text),
         SignalBody::Action { schema, args } if schema == GUARD_SCHEMA => {
@@ -44,10 +47,11 @@ fn line(exposure: &Exposure) -> Option<String> {
         // Others are carried out by programs, or told apart from the rest.
         SignalBody::Action { .. } => return None,
     };
-    Some(match exposure.polarity {
-        Polarity::Do => format!("- Has helped before: {words}"),
-        Polarity::Avoid => format!("- Constraint, from earlier failures: {words}"),
-    })
+    let label = match exposure.polarity {
+        Polarity::Do => "- Tip: ",
+        Polarity::Avoid => "- Warning: ",
+    };
+    Some(roles.worded(label) + &words)
 }
 
 /// The arguments of the first action of one of these schemas: how a program without language is to go about its work.

@@ -11,6 +11,7 @@ use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::coverage::Coverage;
 use anthill_contracts::job::document::{DocumentSlice, Passage, Place, Structure};
 use anthill_contracts::job::plan::Item;
+use anthill_contracts::job::prompts::PromptVersion;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::model::{Counted, Message, ModelReply, StopReason, Usage};
 use anthill_contracts::ports::native::TaskView;
@@ -194,6 +195,7 @@ fn reply(text: &str, tool_calls: Vec<ToolCall>) -> Turn {
 
 fn result(id: &str, text: &str) -> Turn {
     Turn::Tool {
+        seq: id.bytes().map(u32::from).sum(),
         call: Arc::new(call(id)),
         output: Arc::new(ToolOutput {
             ok: true,
@@ -290,6 +292,17 @@ fn every_prompt_reads_as_its_golden_file() {
     for (name, request) in samples().into_iter().chain(shown::samples()) {
         check_golden(&folder.join(format!("{name}.txt")), &page(&request));
     }
+}
+
+/// The compatibility tests cover the other roles, by forking the jobs of releases.
+#[test]
+fn the_first_version_of_the_planners_prompt_never_changes() {
+    let refused = ["`a` needs `b`, which is no node of the plan".to_owned()];
+    let order = plan_order(&spec(), &roles().as_of(PromptVersion::V1), ground(&refused));
+    assert_eq!(
+        page(&request(&order, &[])),
+        include_str!("../../../tests/golden/prompts/v1/planner.txt")
+    );
 }
 
 #[test]
@@ -423,7 +436,7 @@ fn an_agent_that_has_enough_keeps_its_tools_but_may_call_none() {
     let Some(Message::User { text, .. }) = last.messages.last() else {
         panic!("it is told nothing: {:?}", last.messages);
     };
-    assert!(text.contains("no tool can be called now"), "{text}");
+    assert!(text.contains("make no more tool calls"), "{text}");
     // Refused, it may look again.
     let turns = [&turns[..], &[reply("{}", vec![]), rejected()]].concat();
     assert!(request(&answering(), &turns).offers_tools());
@@ -453,8 +466,8 @@ fn an_agent_is_told_how_earlier_attempts_got_nowhere() {
     assert_eq!(
         order.instructions.as_deref(),
         Some(
-            "Earlier work on this was wrong: the capital is meant\n\
-             An earlier attempt got nowhere: it made the call `search` 4 times. Go another way."
+            "An earlier answer to this task was rejected: the capital is meant\n\
+             An earlier attempt got stuck: it made the call `search` 4 times. Try a different approach."
         )
     );
 }
@@ -472,7 +485,7 @@ fn an_agent_that_changes_something_is_shown_all_of_it() {
         .instructions
         .unwrap_or_default();
     assert!(
-        told.starts_with("Be brief.\nYour answer takes the place of this."),
+        told.starts_with("Be brief.\nYour answer replaces the text below."),
         "{told}"
     );
     assert!(told.contains(&fence::wrap("one\ntwo")), "{told}");
@@ -569,9 +582,11 @@ fn passages_far_from_the_question_go_first() {
         "{texts:?}"
     );
     assert!(!texts.iter().any(|text| text.starts_with("Nothing")), "{texts:?}");
-    let left_out = 4 - texts.len();
-    let note = format!("{left_out} further passages of this document were left out");
-    assert!(page(&request).contains(&note), "{}", page(&request));
+    assert!(
+        page(&request).contains("[Part of the input did not fit here.]"),
+        "{}",
+        page(&request)
+    );
 }
 
 #[test]
@@ -713,7 +728,7 @@ fn a_role_of_a_few_words_has_all_that_it_needs() {
         "{{ not a template }}",
         "How do ants find food?",
         "Ants eat.",
-        "JSON Schema",
+        "Its fields:",
         "\"claims\"",
     ] {
         assert!(page.contains(part), "{part}: {page}");

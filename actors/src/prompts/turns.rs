@@ -7,21 +7,24 @@ use anthill_bundle::roles::Roles;
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::document::Passage;
 use anthill_contracts::ports::model::{Message, ModelReply};
-use anthill_contracts::ports::tool::{ToolCall, ToolOutput, json_bytes};
+use anthill_contracts::ports::tool::{ToolCall, ToolOutput, ToolRun, json_bytes};
 use anthill_text::line::shortened;
 use minijinja::{Value, context};
 
+use super::pages::{Pager, Pages};
 use super::{Turn, fence};
 
 /// Most flaws that a model is told of at once.
 const FLAWS_MAX: usize = 24;
 
-/// Most characters of one flaw.
+/// Maximum characters of the arguments of a listed write, and of a flaw in the first version of the prompts.
 const FLAW_CHARS_MAX: usize = 500;
 
+/// Maximum characters of a flaw.
+const DETAIL_CHARS_MAX: usize = 2000;
+
 /// What an agent is told whose searches find nothing new.
-const ENOUGH: &str = "Your last searches brought nothing new, so no tool can be called now. Write your answer with \
-                      what you have found, and leave out what you could not find.";
+const ENOUGH: &str = "Your recent searches found nothing new, so make no more tool calls. Answer with what you have, and say what you could not find.";
 
 /// Introduces the turns of earlier conversations in the first message of a new one.
 pub(super) const RECAP: &str =
@@ -39,8 +42,10 @@ pub(super) struct Drafted {
     pub(super) is_result: bool,
     /// Whether it was left out.
     pub(super) left_out: bool,
-    /// The advice that replaces it if it is left out.
-    if_left_out: &'static str,
+    /// Whether it is a result that no response has followed yet. Such a result is never left out.
+    pub(super) is_unread: bool,
+    /// The note that replaces it if it is left out.
+    if_left_out: String,
 }
 
 impl Drafted {
@@ -51,18 +56,15 @@ impl Drafted {
             passages: Vec::new(),
             is_result: false,
             left_out: false,
-            if_left_out: "call the tool again if it is needed",
+            is_unread: false,
+            if_left_out: String::new(),
         }
     }
 
     /// Puts a marker in the place of a tool's result.
     pub(super) fn leave_out(&mut self) {
         if let Message::Tool { text, .. } = &mut self.message {
-            let advice = self.if_left_out;
-            *text = format!(
-                "[a result of {} bytes was left out to keep the prompt short; {advice}]",
-                text.len()
-            );
+            *text = std::mem::take(&mut self.if_left_out);
         }
         self.passages.clear();
         self.left_out = true;
@@ -111,23 +113,31 @@ impl FenceNames {
     }
 }
 
+/// What is needed to write turns as messages.
+pub(super) struct TurnWriter<'a> {
+    pub(super) roles: &'a Roles,
+    pub(super) names: &'a FenceNames,
+    pub(super) pager: Option<&'a Pager>,
+    pub(super) pages: Pages,
+}
+
 /// Every turn as messages. A provider refuses a call without a result, so each call that has none gets a word.
-pub(super) fn draft(turns: &[Turn], (roles, names): (&Roles, &FenceNames)) -> Vec<Drafted> {
+pub(super) fn draft(turns: &[Turn], writer: &TurnWriter<'_>) -> Vec<Drafted> {
+    let roles = writer.roles;
+    let last_reply = turns.iter().rposition(|turn| matches!(turn, Turn::Reply(_)));
     let mut drafted = Vec::with_capacity(turns.len());
     let mut open: VecDeque<&ToolCall> = VecDeque::new();
     let mut steering = Vec::new();
-    for turn in turns {
+    for (position, turn) in turns.iter().enumerate() {
         match turn {
-            Turn::Tool { call, output } => {
+            Turn::Tool { seq, call, output } => {
                 if let Some(position) = open.iter().position(|waiting| waiting.call == call.call) {
                     open.remove(position);
                 }
-                let mut result = result(call, output, &names.of(output));
-                let own = roles.own_tools().tools.get(&call.tool);
-                if output.ok && own.is_some_and(|tool| tool.effect.writes()) {
-                    result.if_left_out = "the call succeeded, so do not make it again";
-                }
-                drafted.push(result);
+                drafted.push(Drafted {
+                    is_unread: Some(position) > last_reply && !roles.is_v1(),
+                    ..writer.result(*seq, call, output)
+                });
             }
             Turn::Reply(reply) => {
                 close(&mut open, &mut drafted);
@@ -140,7 +150,7 @@ pub(super) fn draft(turns: &[Turn], (roles, names): (&Roles, &FenceNames)) -> Ve
             }
             Turn::Enough => {
                 close(&mut open, &mut drafted);
-                drafted.push(Drafted::new("enough", Message::user(ENOUGH)));
+                drafted.push(Drafted::new("enough", Message::user(roles.worded(ENOUGH))));
             }
             Turn::Summary(text) if text.is_empty() => {}
             Turn::Summary(text) => {
@@ -158,7 +168,7 @@ pub(super) fn draft(turns: &[Turn], (roles, names): (&Roles, &FenceNames)) -> Ve
             Turn::Steered(message) => {
                 steering.push(Drafted::new("steering", Message::user(message.text.clone())));
             }
-            Turn::NewConversation => {}
+            Turn::NewConversation | Turn::TooLong(_) => {}
         }
         if open.is_empty() {
             drafted.append(&mut steering);
@@ -210,31 +220,79 @@ fn answer(reply: &ModelReply) -> Drafted {
     Drafted::new("reply", message)
 }
 
-fn result(call: &ToolCall, output: &ToolOutput, fence_name: &str) -> Drafted {
-    let mut text = fence::wrap_in(fence_name, &output.text);
-    if !output.ok {
-        text = format!("The call failed.\n{text}");
-    }
-    if let Some(note) = &output.note {
-        text = format!("{note}\n{text}");
-    }
-    if output.truncated {
-        text.push_str("\nThe result was cut at its cap.");
-    }
-    let message = Message::Tool {
-        call: call.call.clone(),
-        tool: call.tool.clone(),
-        text,
-    };
-    Drafted {
-        passages: output.passages.clone(),
-        is_result: true,
-        ..Drafted::new(format!("tool:{}", call.tool), message)
+impl TurnWriter<'_> {
+    fn result(&self, seq: u32, call: &ToolCall, output: &Arc<ToolOutput>) -> Drafted {
+        let is_v1 = self.roles.is_v1();
+        let own = self.roles.own_tools().tools.get(&call.tool);
+        let page = self.pager.zip(self.pages.get(&seq));
+        let shown = &output.text[..page.map_or(output.text.len(), |(_, page)| page.shown.len())];
+        let mut text = match own.map(|tool| &tool.run) {
+            // A skill is the bundle's own instructions.
+            Some(ToolRun::SkillText(_)) if !is_v1 => shown.to_owned(),
+            _ => fence::wrap_in(&self.names.of(output), shown),
+        };
+        if !output.ok {
+            text = format!("The call failed.\n{text}");
+        }
+        if let Some(note) = &output.note {
+            text = format!("{note}\n{text}");
+        }
+        if output.truncated && is_v1 {
+            text.push_str("\nThe result was cut at its cap.");
+        }
+        let unfinished = page.filter(|(_, page)| page.shown.end < page.total);
+        let read_on = unfinished.map_or_else(String::new, |(pager, page)| {
+            let end = page.shown.end;
+            let rest = page.total - end;
+            format!(
+                "\n[{rest} more bytes follow. To read them, {}.]",
+                pager.call(page.step, end)
+            )
+        });
+        text.push_str(&read_on);
+        let has_written = output.ok && own.is_some_and(|tool| tool.effect.writes());
+        let advice = match (page, has_written) {
+            (Some((pager, page)), _) => {
+                format!("to see it again, {}", pager.call(page.step, page.shown.start))
+            }
+            (None, true) => "the call succeeded, so do not make it again".to_owned(),
+            (None, false) => "call the tool again if it is needed".to_owned(),
+        };
+        let outcome = if has_written && page.is_some() {
+            "the call succeeded, so do not repeat it; "
+        } else {
+            ""
+        };
+        let is_whole = shown.len() == output.text.len();
+        let passages = output
+            .passages
+            .iter()
+            .filter(|passage| is_whole || shown.contains(&passage.text));
+        Drafted {
+            passages: passages.cloned().collect(),
+            is_result: true,
+            if_left_out: format!(
+                "[a result of {} bytes was left out to keep the prompt short; {outcome}{advice}]{read_on}",
+                text.len()
+            ),
+            ..Drafted::new(
+                format!("tool:{}", call.tool),
+                Message::Tool {
+                    call: call.call.clone(),
+                    tool: call.tool.clone(),
+                    text,
+                },
+            )
+        }
     }
 }
 
 fn rejection(violations: &[Violation], roles: &Roles) -> Message {
-    let mut flaws: Vec<String> = violations.iter().take(FLAWS_MAX).map(flaw).collect();
+    let mut flaws: Vec<String> = violations
+        .iter()
+        .take(FLAWS_MAX)
+        .map(|violation| flaw(violation, roles))
+        .collect();
     if violations.len() > FLAWS_MAX {
         flaws.push(format!("and {} more of this kind", violations.len() - FLAWS_MAX));
     }
@@ -244,7 +302,14 @@ fn rejection(violations: &[Violation], roles: &Roles) -> Message {
 }
 
 /// One flaw on one line. Details quote what the model wrote, so line breaks in them are closed up.
-fn flaw(violation: &Violation) -> String {
+fn flaw(violation: &Violation, roles: &Roles) -> String {
+    if !roles.is_v1() {
+        return format!(
+            "{}: {}",
+            violation.reason,
+            shortened(&violation.detail, DETAIL_CHARS_MAX)
+        );
+    }
     let detail = violation.detail.split_whitespace().collect::<Vec<_>>().join(" ");
     let detail: String = detail.chars().take(FLAW_CHARS_MAX).collect();
     format!("{}: {detail}", violation.reason)

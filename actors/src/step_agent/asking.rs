@@ -15,6 +15,7 @@ use anthill_contracts::ports::model::{
     AfterFailure, CacheUse, DeltaSink, ModelDelta, ModelError, ModelReply, ModelRequest, Models, Retry,
     StopReason, WorstCase,
 };
+use anthill_endpoint::lineage;
 use anthill_endpoint::references::names_of;
 use anthill_otp::mailbox::Mail;
 use ractor::ActorProcessingErr;
@@ -27,7 +28,7 @@ use super::state::{AgentMessage, AgentState, ModelCall, Stage, json_blob};
 use crate::agent::{AgentEvent, AgentFailure};
 use crate::gate::{BrokenOff, Gate};
 use crate::program_loop::StoredReply;
-use crate::step_loop::{LoopInput, LoopStep};
+use crate::step_loop::{Asks as _, LoopInput, LoopStep};
 
 impl AgentState {
     /// Returns the most that a request can cost, and remembers it for the call.
@@ -196,6 +197,10 @@ impl AgentState {
         }
         let reply = match reply {
             Ok(reply) => Arc::new(reply),
+            // It is recorded as a step, so that a resumed task and a fork shorten their prompts in the same way.
+            Err(error @ ModelError::PromptTooLong { .. }) if self.can_shorten_prompt() => {
+                Arc::new(ModelReply::too_long(&error))
+            }
             Err(error) => {
                 self.withdraw_call(step_id);
                 return self.give_up(&error).map(|()| None);
@@ -210,6 +215,11 @@ impl AgentState {
         }
         self.previous_try.clone_from(&reply.after_failure);
         Ok(self.advance(LoopInput::Replied(step_id, reply)))
+    }
+
+    fn can_shorten_prompt(&self) -> bool {
+        !self.arguments.ports.roles.is_v1()
+            && matches!(&self.stage, Stage::Working(machine) if machine.prompts().lower_limit(machine.turns()).is_some())
     }
 
     fn give_up(&mut self, error: &ModelError) -> Result<(), ActorProcessingErr> {
@@ -308,11 +318,11 @@ pub(super) fn details_of(request: &ModelRequest, reply: &ModelReply) -> Option<B
         mismatch: None,
         arrival: None,
         of_program: false,
-        failure: (reply.stop == StopReason::Failed).then(|| Trouble::message(&reply.text)),
-        names: request
-            .raw
-            .as_ref()
-            .map_or_else(Vec::new, |raw| names_of(raw.api, reply)),
+        failure: (reply.stop == StopReason::Failed || reply.is_too_long())
+            .then(|| Trouble::message(&reply.text)),
+        names: request.raw.as_ref().map_or_else(Vec::new, |raw| {
+            [names_of(raw.api, reply), lineage::names_of(raw, reply)].concat()
+        }),
         chains: Vec::new(),
         turn: None,
         summary: reply.is_summary,

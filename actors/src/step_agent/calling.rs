@@ -26,10 +26,11 @@ use super::{AgentPorts, Answer, POST_ARTIFACT, ReportSink, paging, transcript};
 use crate::agent::{AgentEvent, AgentFailure, AgentKey, AgentReport};
 use crate::dispatch::{CallIntent, CallOrder, DeclaredStep, edit_note};
 use crate::gate::Origin;
+use crate::prompts::v1;
 use crate::{claims, metrics};
 
-/// Maximum bytes of a write's result that a model is shown.
-const SHOWN_BYTES_MAX: usize = 16 * 1024;
+/// Maximum bytes of a subtask's report that its lead can read.
+const RETURNED_BYTES_MAX: usize = 1024 * 1024;
 
 /// Most later writes that a replayed result lists, and most characters of the arguments of each.
 const LISTED_WRITES_MAX: usize = 10;
@@ -45,11 +46,6 @@ impl AgentState {
         // A job that began with a tool of its own by this name goes on with it.
         let own = ports.roles.own_tools().tools.get(&call.tool);
         let is_of_server = own.is_some_and(|tool| matches!(tool.run, ToolRun::Mcp(_)));
-        let forged = || {
-            ToolOutput::failure(format!(
-                "only a person may set arguments named `{ANSWER_PREFIX}...`"
-            ))
-        };
         let own_step = match &self.stage {
             Stage::Running(running) => running.own.declared,
             Stage::Preparing | Stage::Working(_) => None,
@@ -57,9 +53,15 @@ impl AgentState {
         let refusal = own_step.is_none().then(|| self.refusal(&call.tool)).flatten();
         let is_offered = refusal.is_none() && own_step.is_none();
         let is_for_lead = is_offered && own.is_none() && LEAD_TOOLS.contains(&call.tool.as_str());
-        let refusal = refusal.or_else(|| (is_of_server && has_answers(&call.args)).then(forged));
+        let refusal = refusal.or_else(|| (is_of_server && has_answers(&call.args)).then(forged_answer));
         let task_id = self.arguments.key.task_id;
         let span = debug_span!(parent: &self.arguments.span, "execute_tool", %task_id, %step_id, tool_call_id = %call_id, tool = call.tool);
+        if let Stage::Working(machine) = &self.stage
+            && let Some(page) = machine.prompts().read_on(machine.turns(), &call)
+        {
+            self.spawn(span, async move { ended(step_id, page) });
+            return Ok(());
+        }
         if is_offered && call.tool == CLAIM_TOOL && own.is_none() {
             match claims::name_of(&call) {
                 Ok(name) => return self.say(AgentEvent::Claims(step_id, name)),
@@ -356,6 +358,14 @@ impl Caller {
         };
         let mut output = self.ports.gate.call(&self.origin, &call.tool, calling).await?;
         output.note = edit.as_deref().map(edit_note);
+        if self.ports.roles.is_v1() && self.program.is_none() {
+            v1::restore_output(
+                &self.ports.roles,
+                &call.tool,
+                !self.context.needs_whole,
+                &mut output,
+            );
+        }
         Ok(output)
     }
 
@@ -384,11 +394,18 @@ impl Caller {
                 Err(error) => output = ToolOutput::not_begun(AgentFailure::defect(error.to_string())),
             }
         }
-        if !self.context.needs_whole && output.text.len() > SHOWN_BYTES_MAX {
-            output
-                .text
-                .truncate(output.text.floor_char_boundary(SHOWN_BYTES_MAX));
+        let is_v1 = self.ports.roles.is_v1();
+        let bytes_max = if is_v1 {
+            v1::RETURNED_BYTES_MAX
+        } else {
+            RETURNED_BYTES_MAX
+        };
+        if !self.context.needs_whole && output.text.len() > bytes_max {
+            output.text.truncate(output.text.floor_char_boundary(bytes_max));
             output.truncated = true;
+            if !is_v1 {
+                output.text += "\n[cut: the rest of the result is too long to keep]";
+            }
         }
         ended(self.step_id, output)
     }
@@ -427,4 +444,10 @@ fn ended(step_id: StepId, output: ToolOutput) -> AgentMessage {
         step_id,
         output: Box::new(output),
     }
+}
+
+fn forged_answer() -> ToolOutput {
+    ToolOutput::failure(format!(
+        "only a person may set arguments named `{ANSWER_PREFIX}...`"
+    ))
 }

@@ -60,7 +60,7 @@ impl AgentState {
         };
         let mut request = self.request(question, running);
         if let Some(context) = conversation {
-            history::prepend(context, &mut request.messages);
+            history::prepend(context, &self.arguments.ports.roles, &mut request);
         }
         self.want(Wanted::Model(Arc::new(request)))
     }
@@ -78,7 +78,16 @@ impl AgentState {
         let role = self.arguments.origin.role.as_ref();
         let role = role.and_then(|name| self.arguments.ports.roles.get(name));
         let usual = role.map(|role| role.spec.settings.or(spec.work.settings()));
-        request_of(question, (spec, usual.unwrap_or_default()), &running.states)
+        let mut request = request_of(question, (spec, usual.unwrap_or_default()), &running.states);
+        if let Some(schema) = request
+            .answer_schema
+            .as_ref()
+            .filter(|_| !self.arguments.ports.roles.is_v1())
+        {
+            let gap = if request.system.is_empty() { "" } else { "\n\n" };
+            request.system.extend([gap, &schema.describe()]);
+        }
+        request
     }
 }
 

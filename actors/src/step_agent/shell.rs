@@ -26,6 +26,7 @@ use super::asking::{details_of, stored_reply};
 use super::state::{AgentMessage, AgentState, Stage, json_blob};
 use super::{AgentArguments, Answer, Composed, Prepared};
 use crate::agent::{AgentCommand, AgentEvent, AgentFailure, AgentKind, AgentReport, Reservation};
+use crate::answer::written_calls;
 use crate::step_loop::{Action, Ending, LoopInput, LoopStep, Next, Outcome, Taken};
 use crate::{claims, metrics, stall};
 
@@ -279,6 +280,13 @@ impl AgentState {
             Stage::Preparing | Stage::Running(_) => 0,
             Stage::Working(machine) => machine.misfits(),
         };
+        if let Some(failure) = flaws.first().and_then(written_calls::failure) {
+            // The model is asked again even if the role allows no revisions, because it has not answered yet.
+            return match cut_off.or((misfits >= self.arguments.rounds_max.clamp(1, 2)).then_some(failure)) {
+                Some(failure) => self.say_last(AgentEvent::Failed { failure }).map(|()| None),
+                None => Ok(self.advance(LoopInput::Misfit(flaws))),
+            };
+        }
         let failure = cut_off.or_else(|| {
             (misfits >= self.arguments.rounds_max).then(|| AgentFailure {
                 reason: ReasonCode::ContractViolation,
@@ -522,6 +530,15 @@ impl AgentState {
             _ => "done",
         };
         metrics::agent(self.arguments.key.kind.as_str(), outcome);
+        if outcome == "done" && news != AgentEvent::Stopped && !self.arguments.ports.roles.is_v1() {
+            let mut warnings = Vec::from_iter(self.arguments.craft.warning());
+            if let Stage::Working(machine) = &self.stage {
+                warnings.extend(machine.prompts().warnings(machine.turns()));
+            }
+            for warning in warnings {
+                self.say(AgentEvent::Warned(warning))?;
+            }
+        }
         if let Stage::Running(running) = &self.stage
             && let Some(inbox) = &running.inbox
         {

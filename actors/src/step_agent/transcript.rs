@@ -99,7 +99,7 @@ pub async fn replay(
             replay.take(Recorded::Steered(messages));
         }
         let recorded = recorded(ports, step).await?;
-        if let Recorded::Tool(_, call, output) = &recorded {
+        if let Recorded::Tool(_, _, call, output) = &recorded {
             craft.observe(call, output);
         }
         replay.take(recorded);
@@ -120,7 +120,7 @@ async fn recorded(ports: &AgentPorts, step: &StepRecord) -> Result<Recorded, Age
         StepKind::Model { .. } => Recorded::Reply(step.step_id, body(ports, step.answer).await?),
         StepKind::Tool { .. } => {
             let call = body(ports, step.request).await?;
-            Recorded::Tool(step.step_id, call, body(ports, step.answer).await?)
+            Recorded::Tool(step.step_id, step.seq, call, body(ports, step.answer).await?)
         }
     })
 }
@@ -142,7 +142,7 @@ pub(super) async fn body<T: DeserializeOwned>(ports: &AgentPorts, digest: Digest
 /// Tries whether the answer that a call posts fits its contract, and tells the model.
 pub(super) async fn try_answer(craft: &dyn Behavior, ports: &AgentPorts, answer: &Answer) -> ToolOutput {
     match craft.compose(ports, answer).await {
-        Ok(_) => ToolOutput::success("accepted: it goes to the critic now"),
+        Ok(_) => ToolOutput::success(ports.roles.worded("accepted for review")),
         Err(violations) => {
             let lines: Vec<String> = violations
                 .iter()

@@ -53,6 +53,7 @@ impl Ending {
     pub(super) fn answer_of(reply: &ModelReply) -> String {
         match reply.stop {
             StopReason::Failed | StopReason::SchemaFailure => String::new(),
+            _ if reply.is_too_long() => String::new(),
             _ => reply.text.clone(),
         }
     }

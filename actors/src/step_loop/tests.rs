@@ -181,7 +181,7 @@ fn a_resumed_loop_goes_on_behind_the_record() {
         assert_eq!(resumed(recorded.to_vec(), next_seq).1, expected);
     };
     let said = |seq, reply| Recorded::Reply(step(seq), Box::new(reply));
-    let ran = |seq, number| Recorded::Tool(step(seq), call(number, "search"), output(true));
+    let ran = |seq, number| Recorded::Tool(step(seq), 0, call(number, "search"), output(true));
     let record = [
         said(0, searches(2)),
         ran(1, 0),
@@ -206,7 +206,7 @@ fn a_tool_may_take_the_answer() {
         let call = call(0, POST_ARTIFACT);
         vec![
             Recorded::Reply(step(0), Box::new(reply("", vec![call.clone()]))),
-            Recorded::Tool(step(1), call, output(ok)),
+            Recorded::Tool(step(1), 0, call, output(ok)),
         ]
     };
     let (mut machine, first) = resumed(posts(true), 2);
@@ -276,7 +276,7 @@ fn circle(tool: &str, times: u32) -> Vec<Recorded> {
         let said = Recorded::Reply(step(2 * time), Box::new(reply("", vec![call(0, tool)])));
         [
             said,
-            Recorded::Tool(step(2 * time + 1), call(0, tool), output(true)),
+            Recorded::Tool(step(2 * time + 1), 0, call(0, tool), output(true)),
         ]
     });
     steps.collect()
@@ -310,7 +310,8 @@ fn equal_calls_of_one_reply_are_one_look() {
         let first = time * (rows + 1);
         let calls = vec![call(0, "run"); rows as usize];
         let said = Recorded::Reply(step(first), Box::new(reply("", calls)));
-        let ran = (1..=rows).map(move |row| Recorded::Tool(step(first + row), call(0, "run"), output(true)));
+        let ran =
+            (1..=rows).map(move |row| Recorded::Tool(step(first + row), 0, call(0, "run"), output(true)));
         std::iter::once(said).chain(ran)
     };
     let once: Vec<Recorded> = asked(0).collect();
@@ -373,7 +374,7 @@ fn an_agent_is_told_that_it_has_enough_before_it_is_ended() {
         searched,
         vec![
             Recorded::Reply(step(2 * times), Box::new(reply("", vec![call(0, "read")]))),
-            Recorded::Tool(step(2 * times + 1), call(0, "read"), output(true)),
+            Recorded::Tool(step(2 * times + 1), 0, call(0, "read"), output(true)),
         ],
     ];
     let ended = resumed(went_on.concat(), 2 * times + 2).1;

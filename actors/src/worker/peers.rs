@@ -8,12 +8,13 @@ use anthill_contracts::job::artifact::Review;
 use anthill_contracts::job::bundle::RoleSpec;
 use anthill_contracts::job::plan::PlanNode;
 use anthill_contracts::job::shape::Part;
+use anthill_contracts::job::spec::JobSpec;
 use anthill_text::line::shortened;
 
 use crate::prompts::fence;
 use crate::step_agent::AgentPorts;
 
-/// Maximum bytes of a statement that a peer is shown.
+/// The bytes of a statement that a peer is shown even if the prompt has no room for them.
 const STATEMENT_BYTES_MAX: usize = 16 * 1024;
 
 /// The line that separates a collapsed debate from its result.
@@ -52,13 +53,14 @@ pub fn standing_of(role: Option<&RoleSpec>, review: Option<&Review>) -> String {
     }
 }
 
-/// Returns the node with the instructions for its part.
+/// Returns the node with the instructions for its part, and whether a statement in them is cut.
 pub(super) async fn instruct(
     ports: &AgentPorts,
     node: &Arc<PlanNode>,
     peers: &Peers,
-    params: &serde_json::Map<String, serde_json::Value>,
-) -> Result<Arc<PlanNode>, AgentFailure> {
+    spec: &JobSpec,
+) -> Result<(Arc<PlanNode>, bool), AgentFailure> {
+    let params = &spec.all_params();
     let selects = node.role.as_ref().is_some_and(|role| ports.roles.selects(role));
     let task = match node.part.as_deref() {
         Some(Part::Collapsed) => {
@@ -72,11 +74,15 @@ pub(super) async fn instruct(
                 personas.join("\n")
             )
         }
-        _ if peers.statements.is_empty() => return Ok(Arc::clone(node)),
+        _ if peers.statements.is_empty() => return Ok((Arc::clone(node), false)),
         Some(Part::Judge) if selects => "Select the best of these statements by its number.".to_owned(),
         Some(Part::Judge) => "Weigh these statements. Then give the best answer: take one, or merge what is right in them.".to_owned(),
-        _ => "Look for errors in these statements, and name them if your answer has room for that. Then give your own best answer.".to_owned(),
+        _ => ports.roles.worded("Look for errors in these statements, and name them if your answer format allows it. Then give your own best answer."),
     };
+    // The statements share three quarters of the prompt, at four bytes for a token.
+    let share = 3 * spec.work.context_tokens_max as usize / peers.statements.len().max(1);
+    let bytes_max = STATEMENT_BYTES_MAX.max(if ports.roles.is_v1() { 0 } else { share });
+    let mut is_cut = false;
     let mut lines: Vec<String> = node.instructions.iter().cloned().collect();
     for Statement {
         number,
@@ -91,22 +97,20 @@ pub(super) async fn instruct(
             .await
             .map_err(|error| AgentFailure::defect(error.to_string()))?;
         let text = String::from_utf8_lossy(body.bytes());
-        let shown = text[..text.floor_char_boundary(STATEMENT_BYTES_MAX)].trim();
-        let cut = if text.len() > STATEMENT_BYTES_MAX {
-            ", truncated"
-        } else {
-            ""
-        };
+        let shown = text[..text.floor_char_boundary(bytes_max)].trim();
+        is_cut |= text.len() > bytes_max;
+        let cut = if text.len() > bytes_max { ", truncated" } else { "" };
         lines.push(format!(
             "Statement {number}, by {author} ({standing}{cut}):\n{}",
             fence::wrap(shown)
         ));
     }
     lines.push(task);
-    Ok(Arc::new(PlanNode {
+    let node = PlanNode {
         instructions: Some(lines.join("\n\n")),
         ..PlanNode::clone(node)
-    }))
+    };
+    Ok((Arc::new(node), is_cut))
 }
 
 /// Returns the result of a collapsed debate: the text after its last marker, or all of it.

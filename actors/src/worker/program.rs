@@ -153,6 +153,7 @@ pub(super) fn begin(
             messages: spec.conversation.as_ref().map_or_else(Vec::new, |context| {
                 history::messages(
                     context,
+                    &ports.roles,
                     node.instructions
                         .as_deref()
                         .and_then(|text| text.strip_prefix(SUBTASK_HEADING))
@@ -162,7 +163,7 @@ pub(super) fn begin(
             ..begin_task((spec, node), role)
         },
         input: input(material),
-        lessons: lines_of(task.receipt.as_ref()),
+        lessons: lines_of(task.receipt.as_ref(), &ports.roles),
         strategies: ways_of((ports.roles.bundle(), role), task.receipt.as_ref()),
         rejected: {
             let refused = || task.refused.as_ref().map(|refused| &refused.violations);

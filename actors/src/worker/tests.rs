@@ -4,7 +4,11 @@ use super::*;
 
 #[test]
 fn work_is_kept_up_to_the_bound() {
-    let event = |bytes: usize| event_of(Ok(vec![0; bytes]), |_| AgentEvent::Finished);
+    let event = |bytes: usize| {
+        event_of(Ok(vec![0; bytes]), crate::testing::roles(), |_| {
+            AgentEvent::Finished
+        })
+    };
     assert!(matches!(event(WORK_BYTES_MAX), Ok(AgentEvent::Finished)));
     let violations = event(WORK_BYTES_MAX + 1).expect_err("it is too long");
     assert_eq!(violations[0].reason, ReasonCode::ContractViolation);

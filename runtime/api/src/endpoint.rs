@@ -219,9 +219,19 @@ async fn add_lessons(
         kind: Some(kind.parse().map_err(invalid)?),
         ..RecallQuery::default()
     };
-    let recalled = session.colony.teaching.recall(query).await?;
+    let teaching = &session.colony.teaching;
+    // A change to the system prompt would invalidate the provider's cache, and the signatures of earlier reasoning.
+    let continued = anthill_endpoint::lineage::continued(request);
+    let recalled = match continued {
+        Some(response) => teaching.recall_after(query, response).await?,
+        None => teaching.recall(query).await?,
+    };
     anthill_endpoint::add_lessons(request, &recalled.text);
-    request.delivery.id = recalled.receipt.to_string();
+    let own = &request.delivery.id;
+    request.delivery.id = match continued {
+        Some(_) => format!("{}.{}", recalled.receipt, &own[own.len().saturating_sub(8)..]),
+        None => recalled.receipt.to_string(),
+    };
     request.delivery.is_receipt = true;
     Ok(())
 }

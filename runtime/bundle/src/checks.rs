@@ -17,6 +17,15 @@ pub const ANSWERS: &str = "answers";
 /// Most violations that are told at once.
 const VIOLATIONS_MAX: usize = 20;
 
+/// The phrases by which an answer says that the documents have none.
+const ADMISSIONS: [&str; 5] = [
+    "not found",
+    "not find",
+    "documents do not",
+    "document does not",
+    "no answer",
+];
+
 /// Holds every quotation of the work to its document: each object with a text `quote`, and the path of the document in
 /// `path` beside it where the work is not about one document alone. The score is the share that stands.
 pub struct Quotes;
@@ -81,6 +90,23 @@ impl Check for Answers {
     }
 }
 
+/// Rejects an answer without quotations that follows one whose quotations were wrong, unless it claims nothing.
+pub fn reject_dropped_evidence(body: &[u8]) -> Option<Verdict> {
+    let body: Value = serde_json::from_slice(body).unwrap_or_default();
+    let fields = || body.as_object().into_iter().flat_map(Map::values);
+    let is_empty =
+        |value: &Value| [Value::Null, "".into(), false.into(), Value::Array(Vec::new())].contains(value);
+    let admits = |text: &str| {
+        ADMISSIONS
+            .iter()
+            .any(|phrase| text.to_lowercase().contains(phrase))
+    };
+    let claims_nothing = fields().all(is_empty) || fields().filter_map(Value::as_str).any(admits);
+    let detail = "the answer has no quotation: support it with text copied exactly from a document. If the documents do not \
+                  support an answer, answer \"Not found\" instead";
+    (!claims_nothing).then(|| rejected(ReasonCode::QuoteNotFound, detail.to_owned()))
+}
+
 /// Every object with a quotation, in the order of the work.
 fn gather<'a>(value: &'a Value, at: &str, found: &mut Vec<Quoted<'a>>) {
     match value {
@@ -122,7 +148,9 @@ fn flaw(
     }
     match sources.locate(path, quoted.quote) {
         Ok(Some(_)) => Ok(None),
-        Ok(None) => Ok(Some(format!("the quotation does not stand in `{path}`"))),
+        Ok(None) => Ok(Some(format!(
+            "the quotation must be copied exactly, and was not found in `{path}`"
+        ))),
         Err(SourceError::Changed { path }) => Err(NativeError::Changed(vec![path])),
         Err(error @ SourceError::DescriptorsExhausted { .. }) => Err(NativeError::Failure((&error).into())),
         Err(error) => Ok(Some(error.to_string())),

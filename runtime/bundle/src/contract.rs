@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 
 use anthill_contracts::job::artifact::Violation;
+use anthill_contracts::job::prompts::PromptVersion;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::model::{AnswerSchema, LessonsAnswer, usual_tokens};
 use jsonschema::error::ValidationErrorKind;
@@ -89,7 +90,7 @@ impl Contract {
 
     /// The same for an answer that may hold lessons beside the work; nothing where it has no room for a further field.
     #[must_use]
-    pub fn with_lessons(&self) -> Option<Self> {
+    pub fn with_lessons(&self, version: PromptVersion) -> Option<Self> {
         static LESSONS_SCHEMA: OnceLock<Value> = OnceLock::new();
         let mut schema = Value::clone(&self.schema.schema);
         let fields = schema.get_mut("properties")?.as_object_mut()?;
@@ -97,7 +98,10 @@ impl Contract {
             return None;
         }
         let lessons = LESSONS_SCHEMA.get_or_init(schema_of::<LessonsAnswer>);
-        fields.insert(LESSONS.to_owned(), lessons["properties"][LESSONS].clone());
+        fields.insert(
+            LESSONS.to_owned(),
+            crate::v1::schema(version, lessons["properties"][LESSONS].clone()),
+        );
         let contract = Self::lazy(&self.schema.name, Arc::new(schema));
         Some(Self {
             // A lesson out of form spoils no good answer, so the work alone is held to its contract.

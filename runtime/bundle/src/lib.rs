@@ -12,6 +12,7 @@ pub mod front_matter;
 pub mod join;
 pub mod roles;
 mod templates;
+mod v1;
 pub mod written;
 
 pub use contract::{Contract, schema_of};

@@ -13,6 +13,7 @@ use anthill_contracts::job::bundle::{
 use anthill_contracts::job::call::ARGUMENTS_BYTES_MAX;
 use anthill_contracts::job::conversation::CONVERSATION_TOOLS;
 use anthill_contracts::job::plan::{Plan, PlanNode, leave_out_calls, leave_out_questions, refuse_questions};
+use anthill_contracts::job::prompts::PromptVersion;
 use anthill_contracts::job::shape::{SELECTION, SelectionAnswer};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::job::wait::LEAD_TOOLS;
@@ -25,7 +26,8 @@ use minijinja::{Environment, Value};
 use serde_json::json;
 
 use crate::contract::{Contract, schema_of};
-use crate::templates::{self, PARTS, Slot};
+use crate::templates::{self, BuiltIn, Slot};
+use crate::v1;
 
 /// The role of a model that writes plans, which no bundle brings.
 const PLANNER: &str = "#planner";
@@ -55,6 +57,9 @@ impl std::error::Error for NotReady {}
 /// A bundle whose roles are ready.
 #[derive(Debug)]
 pub struct Roles {
+    version: PromptVersion,
+    /// The same roles with the first version of the prompts, built on first use.
+    first_version: OnceLock<Arc<Self>>,
     bundle: Arc<Bundle>,
     files: Arc<ProgramFiles>,
     own_tools: Arc<OwnTools>,
@@ -167,18 +172,25 @@ impl ReadyRole {
 impl Roles {
     /// Makes a bundle ready. One that was read by [`crate::folder`] always can be.
     pub fn new(bundle: Arc<Bundle>) -> Result<Self, NotReady> {
-        let mut environment = templates::environment();
+        Self::with_prompts(bundle, PromptVersion::CURRENT)
+    }
+
+    fn with_prompts(bundle: Arc<Bundle>, version: PromptVersion) -> Result<Self, NotReady> {
+        let mut environment = match version {
+            PromptVersion::CURRENT => templates::environment(),
+            older => templates::parse_parts(older),
+        };
         let mut ready = BTreeMap::new();
         for (name, role) in &bundle.roles {
-            let contract = contract_of(&bundle, role)
+            let contract = contract_of(&bundle, role, version)
                 .map_err(|error| NotReady(format!("the contract of the role `{name}`: {error}")))?;
             add(&mut environment, name, role)?;
             ready.insert(
                 name.clone(),
-                Arc::new(ReadyRole::new(name, role, (contract, &bundle))),
+                Arc::new(ReadyRole::new(name, role, (contract, &bundle), version)),
             );
         }
-        add(&mut environment, PLANNER, &planner())?;
+        add(&mut environment, PLANNER, &planner(version))?;
         let params = bundle.contracts.get(PARAMS);
         let own_tools = OwnTools {
             tools: bundle.tools.clone(),
@@ -186,6 +198,8 @@ impl Roles {
         };
         let tools = bundle.tools.iter();
         Ok(Self {
+            version,
+            first_version: OnceLock::new(),
             files: Arc::default(),
             own_tools: Arc::new(own_tools),
             tools: tools
@@ -204,10 +218,43 @@ impl Roles {
 
     /// Returns the roles of a changed copy of the bundle, with the same files and the same tools of the node.
     pub fn with_bundle(&self, bundle: Bundle) -> Result<Self, NotReady> {
-        let tools: Vec<ToolSpec> = self.tools.values().cloned().collect();
-        Ok(Self::new(Arc::new(bundle))?
+        self.rebuilt(Arc::new(bundle), self.version)
+    }
+
+    fn rebuilt(&self, bundle: Arc<Bundle>, version: PromptVersion) -> Result<Self, NotReady> {
+        let tools = self.tools.values().cloned();
+        let tools: Vec<ToolSpec> = tools.map(|tool| v1::tool(version, tool)).collect();
+        Ok(Self::with_prompts(bundle, version)?
             .with_files(ProgramFiles::clone(&self.files))
             .with_node_tools(&tools))
+    }
+
+    /// Returns the version of its built-in prompts.
+    pub const fn version(&self) -> PromptVersion {
+        self.version
+    }
+
+    /// Whether it has the first version of the prompts, whose requests must never change.
+    pub fn is_v1(&self) -> bool {
+        self.version == PromptVersion::V1
+    }
+
+    /// Returns the roles for a job that runs on this version of the prompts.
+    #[must_use]
+    pub fn as_of(self: &Arc<Self>, version: PromptVersion) -> Arc<Self> {
+        if version >= self.version {
+            return Arc::clone(self);
+        }
+        let older = self.first_version.get_or_init(|| {
+            let roles = self.rebuilt(Arc::clone(&self.bundle), version);
+            Arc::new(roles.expect("the bundle's own templates and contracts were accepted before"))
+        });
+        Arc::clone(older)
+    }
+
+    /// Returns a text of the runtime as its version of the prompts words it.
+    pub fn worded(&self, text: impl Into<String>) -> String {
+        v1::text(self.version, text.into())
     }
 
     /// The same with the files that programs of the bundle need.
@@ -236,7 +283,7 @@ impl Roles {
         for tool in others {
             if tool.only_reads() {
                 let (name, role) = (role_of_tool(&tool.name), Arc::new(calling(tool)));
-                let ready = ReadyRole::new(&name, &role, (None, &self.bundle));
+                let ready = ReadyRole::new(&name, &role, (None, &self.bundle), self.version);
                 self.ready.insert(name, Arc::new(ready));
             }
             self.tools.insert(tool.name.clone(), tool.clone());
@@ -295,19 +342,21 @@ impl Roles {
         let details: Vec<&str> = details
             .map(|flaw| flaw.detail.trim_start_matches("the answer: "))
             .collect();
-        (!details.is_empty()).then(|| format!("the arguments do not fit: {}", details.join("; ")))
+        (!details.is_empty())
+            .then(|| self.worded("the arguments do not match the schema: ") + &details.join("; "))
     }
 
     /// All tools that agents of the job may be offered: those that the node has, and the bundle's own.
     pub fn tools_beside(&self, there: &Arc<[ToolSpec]>) -> Arc<[ToolSpec]> {
-        if self.own_tools.tools.is_empty() {
+        if self.own_tools.tools.is_empty() && !self.is_v1() {
             return Arc::clone(there);
         }
         let tools = &self.own_tools.tools;
         let own = tools.iter().map(|(name, tool)| tool.spec(name));
         // A job that began with a tool goes on with it, also where the node has got one of that name since.
         let others = there.iter().filter(|tool| !tools.contains_key(&tool.name));
-        others.cloned().chain(own).collect()
+        let others = others.map(|tool| v1::tool(self.version, tool.clone()));
+        others.chain(own).collect()
     }
 
     /// The role with this name.
@@ -321,8 +370,9 @@ impl Roles {
             let contract = Some(contract_of_plans(&self.bundle));
             Arc::new(ReadyRole::new(
                 PLANNER,
-                &Arc::new(planner()),
+                &Arc::new(planner(self.version)),
                 (contract, &self.bundle),
+                self.version,
             ))
         })
     }
@@ -383,8 +433,13 @@ impl Roles {
     pub fn row(&self, role: &ReadyRole, words: Value) -> Result<String, NotReady> {
         match role.spec.user {
             Some(_) => self.user(role, words),
-            None => self.filled(templates::ROW.0, words),
+            None => self.filled(templates::ROW, words),
         }
+    }
+
+    /// Returns a built-in fragment that has no variables.
+    pub fn fragment(&self, name: &str) -> Result<String, NotReady> {
+        self.filled(name, minijinja::context! {})
     }
 
     /// The turn that tells a model what was wrong with its answer.
@@ -430,7 +485,12 @@ impl Roles {
 }
 
 impl ReadyRole {
-    fn new(name: &str, role: &Arc<RoleSpec>, (contract, bundle): (Option<Contract>, &Bundle)) -> Self {
+    fn new(
+        name: &str,
+        role: &Arc<RoleSpec>,
+        (contract, bundle): (Option<Contract>, &Bundle),
+        version: PromptVersion,
+    ) -> Self {
         let words = serde_json::to_vec(&**role).unwrap_or_default();
         let ways = role
             .strategies
@@ -442,14 +502,22 @@ impl ReadyRole {
             .map(|contract| contract.schema.schema.to_string());
         let schema = schema.unwrap_or_default();
         let mut said: Vec<&[u8]> = vec![&words, schema.as_bytes()];
-        said.extend(PARTS.iter().map(|(_, text)| text.as_bytes()));
+        // Only models read the templates, so the work of other roles stays reusable when those change.
+        let read = if role.run == Run::Model {
+            version
+        } else {
+            PromptVersion::V1
+        };
+        said.extend(BuiltIn::of(read).parts.map(|(_, text)| text.as_bytes()));
         said.extend(ways.iter().map(String::as_bytes));
         let digest = Digest::of_parts(said);
         Self {
             name: name.to_owned(),
             digest,
             spec: Arc::clone(role),
-            teaching: contract.as_ref().and_then(Contract::with_lessons),
+            teaching: contract
+                .as_ref()
+                .and_then(|contract| contract.with_lessons(version)),
             is_told: is_told(role),
             named_only: named_only(bundle).map(str::to_owned).collect(),
             contract,
@@ -506,14 +574,14 @@ fn add(environment: &mut Environment<'static>, name: &str, role: &RoleSpec) -> R
 }
 
 /// What the answer of a role's model must fit.
-fn contract_of(bundle: &Bundle, role: &RoleSpec) -> Result<Option<Contract>, String> {
+fn contract_of(bundle: &Bundle, role: &RoleSpec, version: PromptVersion) -> Result<Option<Contract>, String> {
     if matches!(role.run, Run::Native(_)) {
         return Ok(None);
     }
     let name = role.answer.as_ref().unwrap_or(&role.output);
     let schema = match (bundle.contracts.get(name), name.as_str()) {
         (Some(schema), _) => Arc::clone(schema),
-        (None, OPINION) => Arc::new(schema_of::<OpinionAnswer>()),
+        (None, OPINION) => Arc::new(v1::schema(version, schema_of::<OpinionAnswer>())),
         (None, SELECTION) => Arc::new(schema_of::<SelectionAnswer>()),
         // Models answer with objects alone.
         (None, JSON) if role.run == Run::Model => Arc::new(json!({ "type": "object" })),
@@ -536,11 +604,12 @@ fn contract_of_plans(bundle: &Bundle) -> Contract {
     contract.shown_as(schema)
 }
 
-fn planner() -> RoleSpec {
+fn planner(version: PromptVersion) -> RoleSpec {
+    let [system, user] = BuiltIn::of(version).planner;
     RoleSpec {
         description: "Cuts a goal into a plan.".to_owned(),
-        system: include_str!("../prompts/planner.system.j2").to_owned(),
-        user: Some(include_str!("../prompts/planner.user.j2").to_owned()),
+        system: system.to_owned(),
+        user: Some(user.to_owned()),
         output: "plan".to_owned(),
         ..RoleSpec::default()
     }

@@ -8,21 +8,47 @@ use std::io;
 use std::sync::LazyLock;
 
 use anthill_contracts::job::bundle::RoleSpec;
+use anthill_contracts::job::prompts::PromptVersion;
 use minijinja::syntax::SyntaxConfig;
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, Template, UndefinedBehavior, Value, context};
 
-/// Name and text of what every template may include.
-pub(crate) const PARTS: &[(&str, &str)] = &[
-    ("rules", include_str!("../prompts/rules.j2")),
-    ("rejected", include_str!("../prompts/rejected.j2")),
-    ("signals", include_str!("../prompts/signals.j2")),
-    ("failures", include_str!("../prompts/failures.j2")),
-    ("lessons", include_str!("../prompts/lessons.j2")),
-    ("user", include_str!("../prompts/user.j2")),
-];
+/// The built-in templates of one version of the prompts.
+pub(crate) struct BuiltIn {
+    /// The names and texts of the fragments that every template may include.
+    pub(crate) parts: [(&'static str, &'static str); 6],
+    /// The message for a row of a table. It is not among the parts, which are in the digest of every role.
+    row: &'static str,
+    /// The system prompt and the first message of a planner.
+    pub(crate) planner: [&'static str; 2],
+}
 
-/// The message for a row of a table. It is none of [`PARTS`], which are in the digest of every role.
-pub(crate) const ROW: (&str, &str) = ("#row", include_str!("../prompts/row.j2"));
+macro_rules! built_in {
+    ($directory:literal) => {
+        BuiltIn {
+            parts: built_in!($directory: "rules", "rejected", "signals", "failures", "lessons", "user"),
+            row: include_str!(concat!($directory, "row.j2")),
+            planner: [
+                include_str!(concat!($directory, "planner.system.j2")),
+                include_str!(concat!($directory, "planner.user.j2")),
+            ],
+        }
+    };
+    ($directory:literal: $($name:literal),+) => {
+        [$(($name, include_str!(concat!($directory, $name, ".j2")))),+]
+    };
+}
+
+impl BuiltIn {
+    pub(crate) const fn of(version: PromptVersion) -> &'static Self {
+        match version {
+            PromptVersion::V1 => &built_in!("../prompts/v1/"),
+            _ => &built_in!("../prompts/"),
+        }
+    }
+}
+
+/// The name of the template for a row.
+pub(crate) const ROW: &str = "#row";
 
 /// What the standing instructions of every role may name.
 const SYSTEM_WORDS: &[&str] = &["can_post", "lessons", "params"];
@@ -130,17 +156,19 @@ pub(crate) struct TemplateFlaw {
 
 /// The engine with what every template may include.
 pub(crate) fn environment() -> Environment<'static> {
-    static PARSED: LazyLock<Environment<'static>> = LazyLock::new(parse_parts);
+    static PARSED: LazyLock<Environment<'static>> = LazyLock::new(|| parse_parts(PromptVersion::CURRENT));
     PARSED.clone()
 }
 
-fn parse_parts() -> Environment<'static> {
+/// Returns an engine with the fragments of a version.
+pub(crate) fn parse_parts(version: PromptVersion) -> Environment<'static> {
+    let built_in = BuiltIn::of(version);
     let mut environment = Environment::new();
     environment.set_undefined_behavior(UndefinedBehavior::Strict);
     environment.set_fuel(Some(FUEL));
     environment.set_auto_escape_callback(|_| AutoEscape::None);
     environment.set_syntax(whitespace());
-    for (name, text) in PARTS.iter().chain([&ROW]) {
+    for (name, text) in built_in.parts.into_iter().chain([(ROW, built_in.row)]) {
         environment
             .add_template(name, text)
             .expect("the parts are compiled in, and every one is filled by a test");
@@ -190,7 +218,8 @@ pub(crate) fn shows_signals(text: &str) -> bool {
             .iter()
             .any(|quote| text.contains(&format!("{quote}{name}{quote}")))
     };
-    let mut parts = PARTS.iter().filter(|(name, _)| is_included(name));
+    let parts = BuiltIn::of(PromptVersion::CURRENT).parts.iter();
+    let mut parts = parts.filter(|(name, _)| is_included(name));
     names(text) || parts.any(|(_, part)| names(part))
 }
 

@@ -20,6 +20,7 @@ pub mod listed;
 pub mod obstacle;
 pub mod plan;
 pub mod posted;
+pub mod prompts;
 pub mod protocol;
 pub mod provenance;
 pub mod request;

@@ -20,6 +20,7 @@ use futures::stream;
 
 mod errors;
 pub mod json;
+pub mod lineage;
 mod live;
 pub mod output;
 mod prompt;

@@ -112,7 +112,7 @@ pub fn reference_in(item: &str) -> Option<Reference> {
 }
 
 /// Returns the name of the first tool call in an item.
-fn call_in(api: ModelApi, item: &Object) -> Option<Digest> {
+pub(crate) fn call_in(api: ModelApi, item: &Object) -> Option<Digest> {
     let (id, call) = match api {
         ModelApi::Chat => {
             let call = item.list("tool_calls").into_iter().next()?;

@@ -155,22 +155,35 @@ pub(crate) fn body(request: &RawRequest) -> Read<Object> {
     Ok(body)
 }
 
+/// Returns the text of a message.
+pub(crate) fn text_of(item: &Object) -> String {
+    let parts = item.list("content");
+    let texts = parts
+        .iter()
+        .map(|part| part.text("text"))
+        .chain([item.text("content")]);
+    texts
+        .filter(|text| !text.is_empty())
+        .collect::<Vec<_>>()
+        .join("\n")
+}
+
+/// Returns a request's prompts, oldest first.
+pub(crate) fn prompts(request: &RawRequest) -> impl DoubleEndedIterator<Item = String> {
+    let items = request.items.iter().map(|item| Object::of(item));
+    let prompts = items
+        .filter(|item| item.text("role") == "user")
+        .map(|item| text_of(&item));
+    let only = request
+        .items
+        .is_empty()
+        .then(|| Object::of(&request.fields).text("input"));
+    prompts.chain(only).filter(|prompt| !prompt.is_empty())
+}
+
 /// Returns a request's latest prompt.
 pub fn latest_prompt(request: &RawRequest) -> String {
-    let items = request.items.iter().rev().map(|item| Object::of(item));
-    let prompts = items.filter(|item| item.text("role") == "user").map(|item| {
-        let parts = item.list("content");
-        let texts = parts.iter().map(|part| part.text("text"));
-        let texts: Vec<String> = texts
-            .chain([item.text("content")])
-            .filter(|text| !text.is_empty())
-            .collect();
-        texts.join("\n")
-    });
-    let mut prompts = prompts.filter(|prompt| !prompt.is_empty());
-    prompts
-        .next()
-        .unwrap_or_else(|| Object::of(&request.fields).text("input"))
+    prompts(request).next_back().unwrap_or_default()
 }
 
 /// Appends lessons, one on each line, to a request's system prompt.

@@ -13,6 +13,7 @@ mod anthropic;
 pub(crate) mod backoff;
 mod breaker;
 mod calls;
+mod connections;
 mod content;
 pub(crate) mod credentials;
 mod demand;
@@ -44,6 +45,7 @@ mod tool_schema;
 mod tries;
 pub(crate) mod usage;
 mod vertex;
+mod warm_up;
 mod wire;
 
 use std::collections::BTreeMap;
@@ -67,6 +69,7 @@ use limiter::Limiters;
 use peers::{Account, Peers};
 use retries::RetryBudget;
 use tries::Tries;
+use warm_up::WarmUps;
 
 use crate::catalog::Catalog;
 use crate::config::{ConfigError, KeyResolver, ModelOptions, ProviderConfig, ProviderKind};
@@ -106,6 +109,7 @@ pub(crate) struct Remote {
     /// Refusals since the last answer.
     alike: Alike,
     affinity: Affinity,
+    warm_ups: WarmUps,
     limiters: Arc<Limiters>,
     retries: Mutex<RetryBudget>,
     clock: Arc<dyn Clock>,
@@ -141,6 +145,7 @@ impl Remote {
             dialects: Mutex::default(),
             alike: Alike::default(),
             affinity: Affinity::default(),
+            warm_ups: WarmUps::default(),
             limiters: Arc::new(Limiters::new(&name, &config, Arc::clone(&clock), account)),
             retries: Mutex::default(),
             clock,
@@ -224,6 +229,10 @@ impl Provider for Remote {
         self.catalog.price(model)
     }
 
+    fn context_tokens(&self, model: &ModelName) -> Option<u32> {
+        self.catalog.facts(model).options.context_tokens
+    }
+
     fn api(&self, model: &ModelName) -> Option<ModelApi> {
         let (name, config, facts) = (&self.name, &self.config, &self.catalog.facts(model));
         Some(target::Target { name, config, facts }.api())
@@ -247,6 +256,13 @@ impl Provider for Remote {
             let (wanted, limit) = (request.answer_tokens_max, capped_limit(&request, &facts.options));
             if limit < wanted {
                 Arc::make_mut(&mut request).answer_tokens_max = limit;
+            }
+            let has_cache = facts
+                .price
+                .is_some_and(|price| price.usd_per_million_cache_read.is_some());
+            let mut deltas = deltas;
+            if self.config.prompt_caching && (has_cache || self.config.kind == ProviderKind::Anthropic) {
+                deltas = self.warm_ups.wait(&request, self.clock.mono(), deltas).await;
             }
             let mut reply = Tries::new(self, &request, &facts, &*turns).run(&deltas).await?;
             reply.answer_tokens_max = reply.answer_tokens_max.filter(|sent| *sent < wanted);

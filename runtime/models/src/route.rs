@@ -67,6 +67,7 @@ impl fmt::Display for Route {
 }
 
 /// A way with what a client needs to take it.
+#[derive(Clone)]
 pub(crate) struct Way {
     /// What people are told.
     pub(crate) route: Route,

@@ -203,6 +203,7 @@ impl JobFold {
                 .warnings
                 .iter()
                 .map(ToString::to_string)
+                .chain(state.task_warning_lines())
                 .chain(self.chunked_table.clone())
                 .chain(
                     spec.table()

@@ -19,6 +19,7 @@ pub mod redact;
 pub mod retry_after;
 pub mod script;
 pub mod sentence;
+pub mod share;
 pub mod toml_file;
 pub mod variables;
 pub mod word;

@@ -29,6 +29,7 @@ use anthill_contracts::job::conversation::{REMEMBER, REMIND, SEND_MESSAGE};
 use anthill_contracts::job::coverage::Coverage;
 use anthill_contracts::job::document::{DocumentSlice, Passage};
 use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::prompts::PromptVersion;
 use anthill_contracts::job::provenance::ForkPoint;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::JobState;
@@ -319,6 +320,7 @@ impl LeadShell {
         let spec = job.spec.clone().or_else(|| arguments.spec.clone());
         let spec = spec.as_deref();
         let roles = services.ports.bundles.of_known(spec, &*services.store).await?;
+        let roles = roles.as_of(PromptVersion::in_events(&arguments.opening).max(job.prompts));
         let mut ports = agent_ports(&arguments, spec, &roles)?;
         let point = fork_point(&job, &arguments.opening);
         let inheritance = Box::pin(inheritance_of(

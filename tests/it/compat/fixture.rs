@@ -11,10 +11,10 @@ use flate2::read::GzDecoder;
 use serde_json::Value;
 
 /// The releases that have files in `tests/compat/`, oldest first.
-pub(super) const RELEASES: [&str; 3] = ["393d53f", "a1f324c", "643af24e"];
+pub(super) const RELEASES: [&str; 4] = ["393d53f", "a1f324c", "643af24e", "7d53fa65"];
 
 /// The data directories in `tests/compat/`: one for each release, and one for each later format.
-pub(crate) const FIXTURES: [&str; 21] = [
+pub(crate) const FIXTURES: [&str; 23] = [
     "393d53f",
     "a1f324c",
     "journal-5",
@@ -36,6 +36,8 @@ pub(crate) const FIXTURES: [&str; 21] = [
     "journal-18",
     "journal-19",
     "journal-20",
+    "7d53fa65",
+    "journal-21",
 ];
 
 /// Configuration under which a daemon removes nothing of a fixture, however old that is.

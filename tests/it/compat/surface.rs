@@ -145,6 +145,12 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
 
 /// Adds the routes of an `OpenAPI` document with their parameters and the fields of their bodies.
 fn add_routes(document: &Value, names: &mut Names) {
+    // Generated clients name their types after these.
+    let schemas = document["components"]["schemas"]
+        .as_object()
+        .into_iter()
+        .flatten();
+    names.extend(schemas.map(|(name, _)| format!("openapi schema {name}")));
     for (path, methods) in document["paths"].as_object().expect("there are paths") {
         for (method, operation) in methods.as_object().expect("a path has methods") {
             let route = format!("route {method} {path}");

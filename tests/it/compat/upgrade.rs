@@ -15,7 +15,7 @@ use super::data::assert_includes;
 use super::fixture::{job_id, listed, unpack};
 
 /// The fixtures for which `make.sh` ran `open_work`.
-const WITH_OPEN_WORK: [&str; 10] = [
+const WITH_OPEN_WORK: [&str; 12] = [
     "643af24e",
     "journal-12",
     "journal-13",
@@ -26,10 +26,12 @@ const WITH_OPEN_WORK: [&str; 10] = [
     "journal-18",
     "journal-19",
     "journal-20",
+    "7d53fa65",
+    "journal-21",
 ];
 
 /// No lesson is withheld at random.
-const CONFIG: &str =
+pub(super) const CONFIG: &str =
     "[serve.bundles]\nshop = \"shop\"\n[knowledge]\ncontrol_share = 0.0\naudit_share = 0.0\n";
 
 const DOWNTIME_SECONDS: u64 = 3600;
@@ -48,7 +50,7 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
 ";
 
 /// Unpacks a fixture, and sets the program's clock to shortly after it was written.
-fn unpack_after_downtime(fixture: &str) -> Workplace {
+pub(super) fn unpack_after_downtime(fixture: &str) -> Workplace {
     let place = unpack(Workplace::default(), fixture);
     place.write("script.toml", "[[rules]]\ntext = \"A note.\"\n");
     let written = listed(&place, "time").as_u64().expect("a Unix time");

@@ -268,3 +268,76 @@ fn lessons_are_added_on_request_and_the_response_id_is_their_receipt() {
         model.calls().last()?.system().contains(lesson).then_some(())
     });
 }
+
+#[test]
+fn a_conversation_keeps_its_lessons_and_its_receipt_also_after_a_restart() {
+    let model = model();
+    let mut served = daemon(&model, "[knowledge]\ncontrol_share = 0.0\naudit_share = 0.0\n");
+    let teach = |served: &Served, lesson: &str| {
+        let signal = served
+            .place
+            .run(["knowledge", "contribute", "billing", "--do", lesson, "--json"])
+            .json();
+        served
+            .place
+            .run(["knowledge", "pin", signal["signal"].as_str().expect("an id")])
+            .ok();
+    };
+    let respond = |served: &Served, path, body: &Value| {
+        let client = Worker {
+            key: served.admin_key.clone(),
+            ..Worker::of(served, &format!("web{}", model.calls().len()))
+        };
+        let id = client
+            .post_with(path, "anthill-lessons: billing\r\n", body)
+            .json()["id"]
+            .clone();
+        (
+            id.as_str().expect("an id").to_owned(),
+            model.calls().last().expect("a call").system(),
+        )
+    };
+    for (number, (path, field)) in [
+        (CHAT, "messages"),
+        ("/v1/messages", "messages"),
+        ("/v1/responses", "input"),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let mut turns = vec![json!({ "role": "user", "content": format!("Refund {number}?") })];
+        let body = |turns: &[Value]| json!({ "model": "fake/m", "max_tokens": 99, field: turns });
+        teach(&served, &format!("Greet the customer of refund {number}."));
+        let (receipt, system) = respond(&served, path, &body(&turns));
+        teach(&served, &format!("Name the order of refund {number}."));
+        served = served.again();
+        let mut ids = vec![receipt.clone()];
+        for _ in 0..2 {
+            turns.extend([
+                json!({ "role": "assistant", "content": "Hello." }),
+                json!({ "role": "user", "content": "And the order?" }),
+            ]);
+            let (id, later) = respond(&served, path, &body(&turns));
+            assert!(
+                later == system && id.starts_with(&receipt) && !ids.contains(&id),
+                "{path}: {id} {later}"
+            );
+            ids.push(id);
+        }
+        let create = format!("key create checker{number} --role developer --evidence verifier");
+        let key = served.place.run(create.split(' ')).ok();
+        let outcome = |id: &str| {
+            let report = json!({ "receipt": id, "score": 1 });
+            served
+                .call(("POST", "/v1/knowledge/outcome"), Some(key.trim()), Some(&report))
+                .json()["status"]
+                .clone()
+        };
+        assert_eq!([outcome(&ids[2]), outcome(&ids[0])], ["counted", "duplicate"]);
+        assert_ne!(
+            respond(&served, path, &body(&turns[..1])).1,
+            system,
+            "a new conversation gets the new lesson"
+        );
+    }
+}

@@ -84,7 +84,7 @@ fn a_job_chooses_an_agent_of_a_project_and_finds_code() {
     assert!(!ran.stderr().contains("quiet.md"));
     let calls = server.calls();
     assert!(calls[0].system().contains("Audit {{ everything }}."));
-    assert_eq!(offered(&calls[0]), ["read_file", "search", "grep"]);
+    assert_eq!(offered(&calls[0]), ["read_file", "search", "grep", "expand"]);
     let result = &calls[1].tool_outcomes()[0].1;
     assert!(
         result.contains("tax.js:2: export function vatOf(net) {}"),
@@ -97,7 +97,7 @@ fn one_agent_can_be_tried_from_its_folder_or_its_file() {
     let place = project();
     let server = model(&place);
     for (bundle, role, tools) in [
-        ("shop/.github/agents", "docs", &["read_file"][..]),
+        ("shop/.github/agents", "docs", &["read_file", "expand"][..]),
         ("shop/.opencode/agent/quiet.md", "quiet", &[]),
     ] {
         let tried = place.run([

@@ -271,3 +271,36 @@ fn a_response_that_a_lowered_limit_truncated_is_paid_for_once() {
     rig.command(&["job", "resume", "job_", "--budget", "usd=0.3"])
         .ok();
 }
+
+#[test]
+fn a_server_that_closes_its_connections_loses_one_request_at_most() {
+    for (server, lost) in [("other", 1), ("llama.cpp", 0)] {
+        // It offers keep-alive, and closes the connection when the next request has arrived on it.
+        let rig = Rig::new(Protocol::Openai, move |_| {
+            let usage = json!({ "prompt_tokens": 100, "completion_tokens": 10 });
+            let body = events(&[chunk(
+                &json!({ "content": r#"{"sea": "calm"}"# }),
+                &json!("stop"),
+                &usage,
+            )]) + DONE;
+            let head = format!(
+                "server: {server}\r\ncontent-type: text/event-stream\r\ncontent-length: {}",
+                body.len()
+            );
+            Response::raw(format!("HTTP/1.1 200 OK\r\n{head}\r\n\r\n{body}"))
+                .then_pause(Duration::from_secs(1))
+        });
+        let rig = rig.with("anthill.toml", "concurrency_max = 1");
+        rig.place.write(
+            "sea.md",
+            "---\nanthill: {fields: {sea: [calm, rough]}}\n---\nJudge {{ day }}.",
+        );
+        rig.place.write("days.csv", "day\n1\n2\n3\n4\n5\n6\n");
+        rig.command(&["run", "sea.md", "--rows", "days.csv", "--model", "fake/m"])
+            .ok();
+        let booked = rig.shown()["job"]["spent"]["tokens_out"]
+            .as_u64()
+            .expect("a number");
+        assert!((60..=60 + lost * 16_000).contains(&booked), "{server}: {booked}");
+    }
+}

@@ -62,7 +62,7 @@ fn each_rejected_field_costs_one_request_and_is_remembered() {
         );
         assert!(calls.iter().all(|call| limit(call) >= Some(4096)), "{calls:?}");
         let last = &calls[objections + 1];
-        assert_mentions(&(last.system() + &last.user()), &[r#""required":["word"]"#]);
+        assert_mentions(&(last.system() + &last.user()), &[r#"- "word" (string)"#]);
         assert_eq!(
             rig.shown()["job"]["spent"]["tokens_out"],
             100,

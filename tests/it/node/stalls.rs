@@ -30,10 +30,10 @@ async fn an_agent_that_goes_round_in_circles_begins_anew_and_is_told_why() {
     let asked = colony.oracle.asked();
     let (told, begun) = (&asked[REQUESTS - 1], &asked[REQUESTS]);
     assert!(
-        told.contains("no tool can be called now") && told.contains(r#""tool_choice":"none""#),
+        told.contains("make no more tool calls") && told.contains(r#""tool_choice":"none""#),
         "{told}"
     );
-    assert!(begun.contains("An earlier attempt got nowhere"), "{begun}");
+    assert!(begun.contains("An earlier attempt got stuck"), "{begun}");
     assert!(
         !begun.contains(r#""from":"tool""#),
         "it reads no earlier step back: {begun}"

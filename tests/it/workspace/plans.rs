@@ -86,10 +86,10 @@ fn checks_see_the_merged_files_and_change_none() {
 #[test]
 fn a_stalled_attempt_leaves_no_change() {
     let place = super::with_agent();
-    let after_stall = json!({ "prompt": "got nowhere", "after_tool": false });
+    let after_stall = json!({ "prompt": "got stuck", "after_tool": false });
     let rules = [
         calling(&after_stall, &json!([replace("two", "2")])),
-        json!({ "when": { "prompt": "got nowhere" }, "text": "Done." }),
+        json!({ "when": { "prompt": "got stuck" }, "text": "Done." }),
         calling(&json!({}), &json!([replace("one", "1")])),
     ];
     place.write("script.json", json!({ "rules": rules }).to_string());

@@ -100,6 +100,16 @@ impl Workplace {
         self.launch(arguments).end()
     }
 
+    /// Runs the program to its end, with this text as its standard input.
+    pub fn run_with_input<S: AsRef<OsStr>>(
+        &self,
+        arguments: impl IntoIterator<Item = S>,
+        input: &str,
+    ) -> Finished {
+        let input = fs::File::open(self.write(".input", input)).expect("the file was just written");
+        Running::start_with_input(&mut self.command(arguments), input.into()).end()
+    }
+
     /// Starts the program, and reads its streams as it writes them.
     pub fn launch<S: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = S>) -> Running {
         Running::start(&mut self.command(arguments))

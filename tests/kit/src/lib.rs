@@ -19,6 +19,7 @@ pub mod mutation;
 pub mod node_key;
 pub mod postgres;
 pub mod prometheus;
+pub mod reading_model;
 pub mod recorded;
 pub mod running;
 pub mod served;

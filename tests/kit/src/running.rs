@@ -26,10 +26,12 @@ pub struct Running {
 impl Running {
     /// Starts a program.
     pub fn start(command: &mut Command) -> Self {
-        command
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped());
+        Self::start_with_input(command, Stdio::null())
+    }
+
+    /// The same with a standard input.
+    pub fn start_with_input(command: &mut Command, input: Stdio) -> Self {
+        command.stdin(input).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().expect("the program can be started");
         let out = Stream::new(child.stdout.take().expect("the output stream is piped"));
         let err = Stream::new(child.stderr.take().expect("the error stream is piped"));

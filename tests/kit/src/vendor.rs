@@ -115,6 +115,8 @@ pub struct Vendor {
 struct Account {
     /// The prompt length above which [`Rates::LONG`] applies.
     long_above: Option<u64>,
+    /// The time between a request and the start of its response.
+    prefill: Duration,
     cache: Cache,
     tries: Vec<Try>,
     refusals: Vec<String>,
@@ -125,7 +127,16 @@ impl Vendor {
     pub fn start(script: impl Fn(&Prompt) -> Reply + Send + Sync + 'static) -> Self {
         let account = Arc::<Mutex<Account>>::default();
         let shared = Arc::clone(&account);
-        let server = ModelServer::start(move |call| lock(&shared).serve(call.target(), call.body(), &script));
+        let server = ModelServer::start(move |call| {
+            let (response, written, prefill) = {
+                let mut account = lock(&shared);
+                let response = account.serve(call.target(), call.body(), &script);
+                (response, account.cache.take_written(), account.prefill)
+            };
+            crate::wait::pause(prefill);
+            lock(&shared).cache.publish(written);
+            response
+        });
         Self { server, account }
     }
 
@@ -134,6 +145,26 @@ impl Vendor {
     pub fn with_long_context_above(self, tokens: u64) -> Self {
         lock(&self.account).long_above = Some(tokens);
         self
+    }
+
+    /// Takes this long to read each prompt. Its cache entries exist only after that.
+    #[must_use]
+    pub fn with_prefill(self, time: Duration) -> Self {
+        lock(&self.account).prefill = time;
+        self
+    }
+
+    /// Returns the price of the prompts of requests that are sent one after another, in millionths of a dollar.
+    pub fn price_of_prompts(target: &str, bodies: &[Value]) -> u64 {
+        let mut cache = Cache::default();
+        let prices = bodies.iter().map(|body| {
+            let prompt = Prompt::parse(target, body).expect("the vendor has the endpoint");
+            let usage = cache.prompt_usage(&prompt);
+            let written = cache.take_written();
+            cache.publish(written);
+            Rates::SHORT.of_model(prompt.model()).price(usage)
+        });
+        prices.sum()
     }
 
     /// Returns a configuration with this vendor's prices and its providers `azure` (Chat Completions), `openai` (Responses) and

@@ -113,8 +113,8 @@ fn the_last_object_is_taken_with_or_without_a_fence() {
 fn what_is_wrong_is_said() {
     check_none("no answer", "no JSON object");
     check_none("", "no JSON object");
-    check_none("{\"a\": 1, \"b", "ends too early");
-    check_none("{\"draft\": 0} {\"a\": [{\"b\": 1}, ", "ends too early");
+    check_none("{\"a\": 1, \"b", "is incomplete");
+    check_none("{\"draft\": 0} {\"a\": [{\"b\": 1}, ", "is incomplete");
     check_none("{a} {\"a\": tru} {b}", "not valid JSON");
 }
 

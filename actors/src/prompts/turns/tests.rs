@@ -7,10 +7,13 @@ use super::*;
 #[test]
 fn a_long_flaw_is_cut_at_the_bound() {
     let reason = ReasonCode::ContractViolation;
-    let whole = "ä".repeat(FLAW_CHARS_MAX);
+    let whole = "ä".repeat(DETAIL_CHARS_MAX);
     for detail in [whole.clone(), format!("{whole}ä")] {
-        let told = flaw(&Violation { reason, detail });
-        assert_eq!(told, format!("{reason}: {whole}"));
+        let told = flaw(&Violation { reason, detail }, crate::testing::roles());
+        let shown = told
+            .strip_prefix("contract_violation: ")
+            .expect("the reason comes first");
+        assert_eq!(shown.chars().count(), DETAIL_CHARS_MAX);
     }
 }
 

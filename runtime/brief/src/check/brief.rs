@@ -106,7 +106,7 @@ impl<'a> Check<'a> {
             if !seen.insert(compared(&claim.text)) {
                 self.flaws.add(
                     ReasonCode::ContractViolation,
-                    format!("{place} says what an earlier claim says"),
+                    format!("{place} duplicates an earlier claim"),
                 );
             }
             verified += usize::from(self.is_backed(&place, claim));

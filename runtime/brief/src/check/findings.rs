@@ -37,7 +37,7 @@ pub fn check_findings(findings: &Findings, rule: FindingsRule<'_>, sources: &dyn
         if !seen.insert(compared(&finding.text)) {
             flaws.add(
                 ReasonCode::ContractViolation,
-                format!("{place} says what an earlier claim says"),
+                format!("{place} duplicates an earlier claim"),
             );
         }
         if finding.quotes.is_empty() {

@@ -79,9 +79,7 @@ fn reports_are_held_to_their_document() {
                     ..food_quote()
                 }],
             ),
-            vec![
-                "quote_not_found: claims[0].quotes[0] does not stand word for word in `food.md`: \"Ants follow\"",
-            ],
+            vec!["quote_not_found: claims[0].quotes[0] was not found verbatim in `food.md`: \"Ants follow\""],
         ),
         (
             report(
@@ -117,7 +115,7 @@ fn reports_are_bounded_and_say_things_once() {
     let verdict = check_findings(&findings, RULE, &ants());
     let expected = [
         "too_long: claims: 2, at most 1 are allowed",
-        "contract_violation: claims[1] says what an earlier claim says",
+        "contract_violation: claims[1] duplicates an earlier claim",
     ];
     assert_eq!(lines(&verdict), expected);
     assert_eq!(
@@ -260,7 +258,7 @@ fn a_flawed_brief_is_refused() {
         ),
         (
             |b| b.sections.push(b.sections[0].clone()),
-            "contract_violation: sections[1].claims[0] says what an earlier claim says",
+            "contract_violation: sections[1].claims[0] duplicates an earlier claim",
         ),
         (
             |b| b.sections[0].claims[0].text.clear(),

@@ -148,7 +148,7 @@ fn claim_from(
     if claim.findings.is_empty() {
         return Err((
             ReasonCode::ClaimUncited,
-            "names no finding that carries it".to_owned(),
+            "cites no finding that supports it".to_owned(),
         ));
     }
     let mut quotes = Vec::new();
@@ -165,7 +165,7 @@ fn claim_from(
     }
     let citations = numbering.cite_all(quotes);
     if citations.is_empty() {
-        let detail = "rests on findings whose quotations stand in no document".to_owned();
+        let detail = "cites findings whose quotations are in no document".to_owned();
         return Err((ReasonCode::QuoteNotFound, detail));
     }
     Ok(Claim {
@@ -213,10 +213,7 @@ pub(crate) fn missing_quote(place: &str, quote: &Quote) -> String {
     if quote.path.is_empty() {
         return format!("{place} names no document: \"{words}\"");
     }
-    format!(
-        "{place} does not stand word for word in `{}`: \"{words}\"",
-        quote.path
-    )
+    format!("{place} was not found verbatim in `{}`: \"{words}\"", quote.path)
 }
 
 /// A brief without any model, from what readers have found so far: for a job whose writer has failed or not started.

@@ -282,7 +282,7 @@ fn outlines_are_refused_with_every_flaw() {
     let bad = outline(&[("Uncited.", &[]), ("Beyond.", &[3]), ("Zero.", &[0])]);
     let flaws = brief_from_outline(QUESTION, &bad, &found, &coverage).expect_err("nothing in it is right");
     let expected = [
-        "claim_uncited: sections[0].claims[0] names no finding that carries it",
+        "claim_uncited: sections[0].claims[0] cites no finding that supports it",
         "contract_violation: sections[0].claims[1] names finding 3, but the findings are 1 to 2",
         "contract_violation: sections[0].claims[2] names finding 0, but the findings are 1 to 2",
     ];
@@ -338,7 +338,7 @@ fn a_generalists_brief_needs_every_quotation() {
     let flaws = brief_from_findings(QUESTION, &bad, &coverage, &output).expect_err("quotations are missing");
     let expected = [
         "claim_uncited: claims[0] has no quotation",
-        "quote_not_found: claims[1].quotes[0] does not stand word for word in `food.md`: \"not there\"",
+        "quote_not_found: claims[1].quotes[0] was not found verbatim in `food.md`: \"not there\"",
     ];
     assert_eq!(reasons(&flaws), expected);
     let brief =

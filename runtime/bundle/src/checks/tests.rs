@@ -83,7 +83,7 @@ fn quotations_must_stand_where_they_say() {
         .map(|flaw| flaw.detail.as_str())
         .collect();
     let expected = [
-        "/facts/2/quote: the quotation does not stand in `bees.md`",
+        "/facts/2/quote: the quotation must be copied exactly, and was not found in `bees.md`",
         "/facts/3/quote: `/etc/passwd` is not below the job's inputs",
     ];
     assert_eq!((told.as_slice(), verdict.score_milli), (&expected[..], Some(500)));

@@ -485,8 +485,12 @@ impl Chat<'_> {
             } else {
                 "no reply"
             };
-            self.screen.remark(&format!("[{outcome}: {}]", end.detail))
-        } else if is_live {
+            return self.screen.remark(&format!("[{outcome}: {}]", end.detail));
+        }
+        if !end.detail.is_empty() {
+            self.screen.remark(&format!("[warning: {}]", end.detail))?;
+        }
+        if is_live {
             Ok(())
         } else if is_interactive() || self.sent == Some(to) {
             end.text.lines().try_for_each(|line| self.console.line(line))

@@ -44,6 +44,10 @@ impl Provider for TroubledProvider {
         self.provider.worst_case(request)
     }
 
+    fn context_tokens(&self, model: &ModelName) -> Option<u32> {
+        self.provider.context_tokens(model)
+    }
+
     fn price(&self, model: &ModelName) -> Option<Price> {
         self.provider.price(model)
     }

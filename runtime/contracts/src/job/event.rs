@@ -19,6 +19,7 @@ use crate::job::choice::Choice;
 use crate::job::level::Level;
 use crate::job::obstacle::Obstacle;
 use crate::job::plan::{Item, Plan, PlanPatch};
+use crate::job::prompts::{PromptVersion, TaskWarning};
 use crate::job::provenance::Provenance;
 use crate::job::shape::Selection;
 use crate::job::spec::JobSpec;
@@ -29,7 +30,7 @@ use crate::knowledge::recall::Cut;
 use crate::knowledge::signal::{Outcome, Proposal, Receipt, TaskScore};
 use crate::ports::clock::Timestamp;
 
-pub use super::format::{BASE_FORMAT, EVENT_FORMAT, LABELS_FORMAT};
+pub use super::format::{BASE_FORMAT, EVENT_FORMAT, LABELS_FORMAT, PROMPTS_FORMAT};
 
 /// An event in a job's journal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -502,6 +503,18 @@ pub enum JobEvent {
         /// The model for all rows that are left, if it changes.
         model: Option<ModelName>,
     },
+    /// The job runs on this version of the built-in prompts. It is in the job's first frame.
+    PromptsSelected {
+        /// The version.
+        version: PromptVersion,
+    },
+    /// A task's work has a warning, until that work is rejected or redone.
+    TaskWarned {
+        /// The task.
+        task_id: TaskId,
+        /// The warning.
+        warning: TaskWarning,
+    },
 }
 
 /// A question as a person sees it.
@@ -540,11 +553,28 @@ pub struct Reuse {
     pub score: Option<TaskScore>,
 }
 
+impl PromptVersion {
+    /// Returns the event that records it. The first version has none, so older nodes can run its jobs.
+    pub fn event(self) -> Option<JobEvent> {
+        (self != Self::V1).then_some(JobEvent::PromptsSelected { version: self })
+    }
+
+    /// Returns the version that the events of a job's first frame record.
+    pub fn in_events(events: &[JobEvent]) -> Self {
+        let recorded = events.iter().find_map(|event| match event {
+            JobEvent::PromptsSelected { version } => Some(*version),
+            _ => None,
+        });
+        recorded.unwrap_or_default()
+    }
+}
+
 impl JobEvent {
     /// Returns the oldest format that can hold it.
     pub fn format(&self) -> u8 {
         match self {
             Self::JobSubmitted { spec } => spec.format(),
+            Self::PromptsSelected { .. } | Self::TaskWarned { .. } => PROMPTS_FORMAT,
             _ => BASE_FORMAT,
         }
     }
@@ -611,6 +641,8 @@ impl JobEvent {
             Self::ChildChanged { .. } => "child_changed",
             Self::CallRelayed { .. } => "call_relayed",
             Self::RowsRetried { .. } => "rows_retried",
+            Self::PromptsSelected { .. } => "prompts_selected",
+            Self::TaskWarned { .. } => "task_warned",
         }
     }
 

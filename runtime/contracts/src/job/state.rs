@@ -22,6 +22,7 @@ use crate::job::extracted::StoredText;
 use crate::job::level::Level;
 use crate::job::obstacle::Obstacle;
 use crate::job::plan::{Item, Plan, PlanNode};
+use crate::job::prompts::{PromptVersion, TaskWarning};
 use crate::job::provenance::{ForkPoint, Provenance};
 use crate::job::spec::JobSpec;
 use crate::job::step::StepRecord;
@@ -60,6 +61,7 @@ mod shared;
 mod tasks;
 mod tiers;
 mod waits;
+mod warnings;
 mod workspace;
 
 /// The name under which the planning task is listed; no node of a plan may have it.
@@ -172,6 +174,12 @@ pub struct JobState {
     /// The progress of its table's rows.
     #[serde(default)]
     pub rows: RowsState,
+    /// The version of its built-in prompts.
+    #[serde(default)]
+    pub prompts: PromptVersion,
+    /// The positions of the tasks that have each warning.
+    #[serde(default)]
+    warned: BTreeMap<TaskWarning, BTreeSet<usize>>,
 }
 
 /// What a job began with: whatever is drawn by lot for one of its tasks follows from it.
@@ -255,7 +263,7 @@ pub struct TaskState {
     /// Its switches to fallback models.
     #[serde(default)]
     fallbacks: ThinVec<calls::Fallback>,
-    /// Whether a server truncated one of its prompts.
+    /// Whether a server truncated one of its prompts, or it has a warning that reuse would hide.
     #[serde(default)]
     is_truncated: bool,
     /// Whether its attempt was suspended to wait for a person.
@@ -393,6 +401,8 @@ impl JobState {
             shared: SharedArtifacts::default(),
             children: Children::default(),
             rows: RowsState::default(),
+            prompts: PromptVersion::default(),
+            warned: BTreeMap::new(),
         }
     }
 
@@ -445,6 +455,7 @@ impl JobState {
     /// Takes one event in. Answers with the positions of the tasks that it changed.
     pub fn apply(&mut self, event: &JobEvent) -> Vec<usize> {
         self.calls.begin_event();
+        self.apply_to_warnings(event);
         if self.keeps_history {
             self.shared.apply(event);
         }
@@ -493,6 +504,7 @@ impl JobState {
             JobEvent::ChildChanged { task_id, child } => return vec![self.change_child(*task_id, child)],
             JobEvent::CallRelayed { task_id, call } => self.relay_call(*task_id, call),
             JobEvent::RowsRetried { model } => self.retry_rows(model.as_ref()),
+            JobEvent::PromptsSelected { version } => self.prompts = *version,
             JobEvent::ChoiceMade { choice } => self.note_choice(choice),
             JobEvent::ProvenanceRecorded { provenance } => self.provenance = Some(provenance.clone()),
             JobEvent::CallDecided { .. }
@@ -511,7 +523,8 @@ impl JobState {
             | JobEvent::BudgetReleased { .. }
             | JobEvent::StepAsked { .. }
             | JobEvent::BudgetExhausted { .. }
-            | JobEvent::BudgetToppedUp { .. } => {}
+            | JobEvent::BudgetToppedUp { .. }
+            | JobEvent::TaskWarned { .. } => {}
             event => {
                 if !self.end_run(event) {
                     return self.apply_to_task(event).into_iter().collect();

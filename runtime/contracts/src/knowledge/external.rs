@@ -48,6 +48,8 @@ impl FromStr for ReceiptToken {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
+        // The responses of one conversation share a receipt, and a suffix keeps their IDs distinct.
+        let text = text.split('.').next().unwrap_or_default();
         let parsed = text.trim().rsplit_once('_').and_then(|(id, node)| {
             Some(Self {
                 node: u64::from_str_radix(node, 16).ok().filter(|_| node.len() == 16)?,

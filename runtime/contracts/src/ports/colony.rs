@@ -351,6 +351,11 @@ pub trait KnowledgeControl: Send + Sync {
     /// Chooses lessons for the task of an external agent, and issues a receipt.
     fn recall(&self, query: RecallQuery) -> Answer<'_, Recalled>;
 
+    /// Returns the receipt and the lessons of the model endpoint's response that is recorded under this name, or else new ones.
+    fn recall_after(&self, query: RecallQuery, _response: Digest) -> Answer<'_, Recalled> {
+        self.recall(query)
+    }
+
     /// Reports the outcome of such a task. Only the first report by a checker counts.
     fn outcome(&self, report: OutcomeReport) -> Answer<'_, OutcomeResponse>;
 

@@ -386,7 +386,7 @@ pub struct TurnEnd {
     pub preface: String,
     /// The job's output; after a cancel, as much as was shown.
     pub text: String,
-    /// Why it has not succeeded.
+    /// Why it has not succeeded, or else its job's warnings.
     pub detail: String,
     /// All its writes, and its latest reads.
     pub calls: Vec<TurnCall>,

@@ -11,6 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::codes;
 use crate::digest::Digest;
 use crate::id::ModelName;
 use crate::job::budget::Amount;
@@ -19,6 +20,7 @@ use crate::ports::clock::Timestamp;
 use crate::ports::tool::{ToolCall, ToolSpec};
 use crate::trace::TraceParent;
 
+mod answer_format;
 mod billing;
 mod error;
 mod passed;
@@ -89,7 +91,7 @@ impl ModelRequest {
 pub struct RequestHints {
     /// Whether later requests will probably extend this one, so that all of it is worth caching.
     pub continues: bool,
-    /// Set if other requests share the tools, the system prompt and this many bytes of the first message.
+    /// Set if other requests share the tools, the system prompt and this many bytes at the start of the messages' texts.
     pub shared_bytes: Option<usize>,
     /// Number of messages of earlier conversations that the first message recounts.
     pub folded_messages: usize,
@@ -207,17 +209,17 @@ pub const MODEL_CHOICE_SCHEMA: &str = "model_choice";
 /// apart from the work, so that a lesson out of form spoils no good answer.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct LessonsAnswer {
-    /// What others should know who get a task like this one; at most three, usually none.
+    /// Up to three tips for other tasks of this kind; usually none.
     #[serde(default)]
     pub lessons: Vec<LessonAnswer>,
 }
 
-/// What an agent has learned on a task.
+/// A tip.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LessonAnswer {
     /// `do` for advice, `avoid` for a warning.
     pub polarity: Polarity,
-    /// One or two plain sentences about the way of working, not about the subject of the question.
+    /// One or two sentences that apply beyond this task.
     pub text: String,
 }
 
@@ -226,7 +228,7 @@ pub struct LessonAnswer {
 pub struct OpinionAnswer {
     /// Whether the work answers the question.
     pub accept: bool,
-    /// What is wrong, for the worker that must mend it.
+    /// The problems that the author must fix.
     #[serde(default)]
     pub reasons: Vec<String>,
 }
@@ -316,6 +318,20 @@ impl ModelReply {
     /// Whether it is a refusal that goes to a client of the model endpoint, which may act on it.
     pub fn is_refusal(&self) -> bool {
         self.raw.as_ref().is_some_and(|raw| raw.refusal.is_some())
+    }
+
+    /// Returns the free step that records a provider's rejection of a prompt as too long.
+    pub fn too_long(error: &ModelError) -> Self {
+        Self {
+            text: format!("{}: {error}", codes::PROMPT_TOO_LONG.id),
+            stop: StopReason::Context,
+            ..Self::default()
+        }
+    }
+
+    /// Whether it is such a step.
+    pub fn is_too_long(&self) -> bool {
+        self.stop == StopReason::Context && self.text.starts_with(codes::PROMPT_TOO_LONG.id)
     }
 
     /// Whether it is a failed try that its asker never saw, and that is therefore not replayed.
@@ -501,6 +517,11 @@ pub trait Provider: Send + Sync {
 
     /// Returns the API in which it sends requests to a model. Only a provider that has one gets a [`RawRequest`].
     fn api(&self, _model: &ModelName) -> Option<ModelApi> {
+        None
+    }
+
+    /// Returns the size of a model's context window, if it is known.
+    fn context_tokens(&self, _model: &ModelName) -> Option<u32> {
         None
     }
 

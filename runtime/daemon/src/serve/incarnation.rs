@@ -513,6 +513,11 @@ fn gateway(ground: &Ground, parts: &RuledParts, cluster: &Cluster) -> GatewaySer
         clock: Arc::clone(&parts.own.clock),
     });
     parts.own.node.offer_workers(gateway.directory());
+    let cluster = cluster.clone();
+    parts.own.node.follow_format(Box::new(move |format| {
+        let cluster = cluster.clone();
+        Box::pin(async move { cluster.has_format(format).await })
+    }));
     gateway
 }
 

@@ -69,6 +69,10 @@ impl Provider for Metered {
         self.inner.worst_case(request)
     }
 
+    fn context_tokens(&self, model: &ModelName) -> Option<u32> {
+        self.inner.context_tokens(model)
+    }
+
     fn price(&self, model: &ModelName) -> Option<Price> {
         self.inner.price(model)
     }

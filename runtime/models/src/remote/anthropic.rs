@@ -20,6 +20,9 @@ use super::wire::Wire;
 /// The types of the blocks that hold reasoning.
 const THOUGHTS: [&str; 2] = ["thinking", "redacted_thinking"];
 
+/// The number of blocks before a marker within which Anthropic finds an earlier entry. A response with many calls adds more.
+const LOOKBACK_BLOCKS: usize = 20;
+
 /// Returns the body of a request.
 pub(crate) fn body(wire: &Wire<'_>) -> Value {
     let request = wire.request;
@@ -58,11 +61,20 @@ fn tool(tool: &ToolSpec) -> Value {
 fn messages(wire: &Wire<'_>) -> Vec<Value> {
     let mut merged: Vec<(&str, Vec<Value>)> = Vec::new();
     for (position, turn) in wire.request.messages.iter().enumerate() {
-        let (role, blocks) = blocks(wire, position, turn);
+        let (role, mut blocks) = blocks(wire, position, turn);
+        if position + 1 == wire.shared.0 {
+            wire.mark_last(&mut blocks);
+        }
         match merged.last_mut() {
             Some((last, content)) if *last == role => content.extend(blocks),
             _ => merged.push((role, blocks)),
         }
+    }
+    if let [.., (_, previous), (_, calls), (_, results)] = &mut merged[..]
+        && wire.request.hints.continues
+        && calls.len() + results.len() >= LOOKBACK_BLOCKS
+    {
+        wire.mark_last(previous);
     }
     merged
         .into_iter()

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::model::{DeltaSink, ModelDelta};
-use reqwest::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION};
+use reqwest::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION, SERVER};
 use reqwest::redirect::Policy;
 use reqwest::{Client, Response, Url};
 
 use super::backoff::retry_after;
+use super::connections::Connections;
 use super::credentials::Credentials;
 use super::failure::{Failure, FailureKind, Said, shorten};
 use super::key::Key;
@@ -72,7 +73,7 @@ pub(crate) struct ExchangeParts<'a> {
 
 /// The way to one provider.
 pub(crate) struct Exchange {
-    client: Client,
+    connections: Connections,
     /// The headers of every request.
     headers: HeaderMap,
     /// Told where no connection comes about.
@@ -106,15 +107,21 @@ impl Exchange {
         // A proxy that compresses holds a stream back until a block is full. What comes compressed all the same is read.
         headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
         config.extras().add_headers(&mut headers);
-        // A redirect would carry the prompt, and for some protocols the key, to a host that is not configured.
-        let builder = Client::builder()
-            .user_agent(concat!("anthill/", env!("CARGO_PKG_VERSION")))
-            .default_headers(headers.clone())
-            .connect_timeout(config.connect_timeout.duration())
-            .redirect(Policy::none());
-        let client = way.take(name, builder)?;
+        let name = name.to_owned();
+        let default_headers = headers.clone();
+        let connect_timeout = config.connect_timeout.duration();
+        let build = move |idle_max| {
+            // A redirect would carry the prompt, and for some protocols the key, to a host that is not configured.
+            let builder = Client::builder()
+                .user_agent(concat!("anthill/", env!("CARGO_PKG_VERSION")))
+                .default_headers(default_headers.clone())
+                .connect_timeout(connect_timeout)
+                .pool_max_idle_per_host(idle_max)
+                .redirect(Policy::none());
+            way.clone().take(&name, builder)
+        };
         Ok(Self {
-            client,
+            connections: Connections::new(Box::new(build), url.scheme() == "https")?,
             headers,
             route,
             credentials,
@@ -265,13 +272,24 @@ impl Exchange {
         words: Words,
         heard: HeaderSink<'_>,
     ) -> Result<Response, Failure> {
-        let request = self.client.post(sent.url.clone()).body(sent.body.to_owned());
+        let client = self.connections.client(self.clock.mono());
+        let request = client.post(sent.url.clone()).body(sent.body.to_owned());
         let response = request
             .headers(sent.headers.clone())
             .headers(key.headers.clone())
             .send()
-            .await
-            .map_err(|error| connection(&error, &self.route))?;
+            .await;
+        let closes_connections = match &response {
+            Ok(response) => response
+                .headers()
+                .get(SERVER)
+                .is_some_and(|name| name == "llama.cpp"),
+            Err(error) => !error.is_connect(),
+        };
+        if closes_connections {
+            self.connections.stop_reuse(self.clock.mono());
+        }
+        let response = response.map_err(|error| connection(&error, &self.route))?;
         heard(response.headers());
         let status = response.status();
         if !status.is_success() {

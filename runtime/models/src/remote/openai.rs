@@ -56,6 +56,8 @@ pub(crate) fn body(wire: &Wire<'_>, limit_key: &str) -> Value {
             "type": "json_schema",
             "json_schema": { "name": schema::name(&answer.name), "strict": is_strict, "schema": schema },
         });
+    } else if wire.wants_object {
+        body["response_format"] = json!({ "type": "json_object" });
     }
     body
 }
@@ -65,7 +67,11 @@ fn message(wire: &Wire<'_>, position: usize, message: &Message) -> Value {
         Message::User { text, images } => {
             let mut parts = wire.text_parts("text", position, text);
             // Some servers take only a string.
-            if images.is_empty() && parts.len() < 2 {
+            if images.is_empty()
+                && parts
+                    .iter()
+                    .all(|part| *part == json!({ "type": "text", "text": text }))
+            {
                 return json!({ "role": "user", "content": text });
             }
             parts.extend(

@@ -63,9 +63,31 @@ pub(crate) fn for_protocol(schema: &Value, kind: ProviderKind, form: SchemaForm)
             .admits(&closed, &closed, 0)
             .then_some((closed, true));
     }
-    // Strict decoding needs an object at the root.
-    let closed = closed.filter(|closed| closed.get("anyOf").is_none());
-    Some(closed.map_or_else(|| (schema.clone(), false), |closed| (closed, true)))
+    match closed {
+        // Strict decoding needs an object at the root.
+        Some(closed) if closed.get("anyOf").is_none() => Some((closed, true)),
+        // Gemini writes only the properties that a schema lists, so every open object would be `{}`.
+        _ => (!has_open_object(schema)).then(|| (schema.clone(), false)),
+    }
+}
+
+/// Whether a schema has an object, at any depth, that takes properties which it does not list.
+fn has_open_object(schema: &Value) -> bool {
+    match schema {
+        Value::Object(fields) => is_object(fields) && is_open(fields) || fields.values().any(has_open_object),
+        Value::Array(items) => items.iter().any(has_open_object),
+        _ => false,
+    }
+}
+
+fn is_open(object: &Map<String, Value>) -> bool {
+    match object.get("additionalProperties") {
+        Some(others) => *others != false,
+        None => object
+            .get("properties")
+            .and_then(Value::as_object)
+            .is_none_or(Map::is_empty),
+    }
 }
 
 /// Whether the full and the plain form of a schema differ.
@@ -217,10 +239,7 @@ impl Closer<'_> {
         out: &mut Map<String, Value>,
         depth: usize,
     ) -> Option<()> {
-        if !matches!(
-            fields.get("additionalProperties"),
-            None | Some(Value::Bool(false))
-        ) {
+        if is_open(fields) {
             return None;
         }
         let properties = fields.get("properties").and_then(Value::as_object)?;

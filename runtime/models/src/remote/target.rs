@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use anthill_contracts::ports::model::{Message, ModelApi, ModelRequest};
+use anthill_contracts::ports::model::{AnswerSchema, Message, ModelApi, ModelRequest};
 use anthill_endpoint::json::Object;
 use anthill_endpoint::upstream::Upstream;
 use reqwest::Url;
@@ -14,7 +14,7 @@ use super::dialect::{self, Dialect};
 use super::ordered::Ordered;
 use super::protocol::Assembly;
 use super::schema::{self, SchemaForm};
-use super::wire::{Marker, Wire};
+use super::wire::{Marker, Wire, shared_prefix};
 use super::{anthropic, openai, responses, single};
 use crate::catalog::ModelFacts;
 use crate::config::{ProviderConfig, ProviderKind};
@@ -163,6 +163,7 @@ impl Target<'_> {
     fn wire<'a>(self, request: &'a ModelRequest, dialect: &'a Dialect, kind: ProviderKind) -> Wire<'a> {
         let mut system = Cow::Borrowed(request.system.as_str());
         let mut sent = None;
+        let mut wants_object = false;
         // A server that enforces the schema by a grammar, such as llama.cpp, leaves the model no way to call a tool.
         let takes_both = request.hints.schema_with_tools
             || (matches!(self.name, "anthropic" | "openai") && kind != ProviderKind::Openai);
@@ -174,8 +175,11 @@ impl Target<'_> {
             let form = dialect.schema_form(&answer.schema);
             if self.config.structured_output && form != SchemaForm::Omitted {
                 sent = schema::for_protocol(&answer.schema, kind, form);
+                wants_object =
+                    sent.is_none() && kind == ProviderKind::Openai && answer.schema["type"] == "object";
             }
-            let text = sent.is_none().then(|| answer.schema.to_string());
+            let is_described = request.system.contains(AnswerSchema::INSTRUCTION);
+            let text = (sent.is_none() && !is_described).then(|| answer.schema.to_string());
             let mut texts = request
                 .messages
                 .iter()
@@ -204,6 +208,9 @@ impl Target<'_> {
             system,
             limit: dialect.limit(request),
             schema: sent,
+            wants_object,
+            kind,
+            shared: shared_prefix(request),
             dialect,
             marker: marker.filter(|_| !dialect.drops(dialect::CACHE)),
             is_cached: self.config.prompt_caching,

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::dialect::{self, Dialect};
 use super::state;
+use crate::config::ProviderKind;
 
 /// A shared start of the first message that is shorter than this gets no cache marker of its own.
 const SHARED_BYTES_MIN: usize = 1024;
@@ -22,9 +23,30 @@ pub(crate) struct Wire<'a> {
     pub(crate) limit: u32,
     /// The schema to enforce, and whether it is in the closed form that strict decoding needs.
     pub(crate) schema: Option<(Value, bool)>,
+    /// Whether to ask for any JSON object, in place of a schema that cannot be enforced.
+    pub(crate) wants_object: bool,
     pub(super) dialect: &'a Dialect,
     pub(super) marker: Option<Marker>,
     pub(super) is_cached: bool,
+    pub(super) kind: ProviderKind,
+    /// The number of messages that other requests share whole, and the shared bytes of the next one.
+    pub(super) shared: (usize, usize),
+}
+
+/// Returns the end of the prefix that a request shares with others, as [`Wire::shared`] has it.
+pub(super) fn shared_prefix(request: &ModelRequest) -> (usize, usize) {
+    let mut bytes = request.hints.shared_bytes.unwrap_or(0);
+    // No other request is likely to have the whole of the last message.
+    let earlier = request
+        .messages
+        .iter()
+        .take(request.messages.len().saturating_sub(1));
+    let whole = earlier.take_while(|message| {
+        let rest = bytes.checked_sub(message.text().len()).filter(|_| bytes > 0);
+        bytes = rest.unwrap_or(bytes);
+        rest.is_some()
+    });
+    (whole.count(), bytes)
 }
 
 /// The way in which a model is told what to cache. Other models cache by themselves, at no extra cost.
@@ -50,16 +72,30 @@ impl Wire<'_> {
 
     /// Returns the text of the user message at this position as parts of this type. Providers reject blank ones.
     pub(crate) fn text_parts(&self, kind: &str, position: usize, text: &str) -> Vec<Value> {
-        let shared = self
-            .request
-            .hints
-            .shared_bytes
-            .filter(|bytes| position == 0 && *bytes >= SHARED_BYTES_MIN);
+        let (messages, bytes) = self.shared;
+        // Only Messages takes a marker on a reply. Elsewhere the last two shared questions have one, because `OpenAI` reads the
+        // entry of the previous turn only at a marker.
+        let is_marked_whole =
+            self.kind != ProviderKind::Anthropic && position < messages && position + 4 >= messages;
+        let shared = match text.len() {
+            all if is_marked_whole => Some(all),
+            _ => Some(bytes).filter(|bytes| position == messages && *bytes >= SHARED_BYTES_MIN),
+        };
         let split = shared.and_then(|bytes| text.split_at_checked(bytes));
         let marked = split.and_then(|(shared, rest)| Some((self.marked(kind, shared)?, rest)));
         let (marked, rest) = marked.map_or((None, text), |(marked, rest)| (Some(marked), rest));
         let rest = (!rest.trim().is_empty()).then(|| json!({ "type": kind, "text": rest }));
         marked.into_iter().chain(rest).collect()
+    }
+
+    /// Puts Anthropic's marker on the last of these blocks, unless caching is off.
+    pub(super) fn mark_last(&self, blocks: &mut [Value]) {
+        if let Some(last) = blocks
+            .last_mut()
+            .filter(|_| self.is_cached && self.marker.is_some())
+        {
+            last["cache_control"] = json!({ "type": "ephemeral" });
+        }
     }
 
     /// Returns a text part that ends a prefix which other requests share.
@@ -94,7 +130,7 @@ impl Wire<'_> {
         });
         let parts = [
             (dialect::CACHE, self.marker.is_some()),
-            (dialect::SCHEMA, self.schema.is_some()),
+            (dialect::SCHEMA, self.schema.is_some() || self.wants_object),
             (dialect::THOUGHTS, has_state),
             (dialect::STALE_THOUGHTS, has_state),
         ];

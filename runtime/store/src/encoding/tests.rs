@@ -11,6 +11,7 @@ use anthill_contracts::job::artifact::{ArtifactVersion, Change, Review};
 use anthill_contracts::job::budget::Dimension;
 use anthill_contracts::job::event::BASE_FORMAT;
 use anthill_contracts::job::obstacle::{Obstacle, Shortfall};
+use anthill_contracts::job::prompts::{PromptVersion, TaskWarning};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::operations::Period;
@@ -81,6 +82,19 @@ fn later_samples() -> Vec<(&'static str, JobEvent)> {
         (
             "job_labels",
             submitted("labels", serde_json::json!({ "team": "web" })),
+        ),
+        (
+            "prompts_selected",
+            JobEvent::PromptsSelected {
+                version: PromptVersion::V2,
+            },
+        ),
+        (
+            "task_warned",
+            JobEvent::TaskWarned {
+                task_id: samples::reader(0),
+                warning: TaskWarning::NoQuotation,
+            },
         ),
     ]
 }
@@ -166,8 +180,9 @@ fn check_golden_frames(format: u8) {
 
 #[test]
 fn every_kind_of_event_has_a_sample() {
-    let kinds: BTreeSet<_> = samples::events().iter().map(JobEvent::kind).collect();
+    let mut kinds: BTreeSet<_> = samples::events().iter().map(JobEvent::kind).collect();
     assert_eq!(kinds.len(), samples::events().len());
+    kinds.extend(later_samples().iter().map(|(_, event)| event.kind()));
     let schema = serde_json::to_value(schema_of_events()).expect("a schema is JSON");
     let variants = schema["oneOf"].as_array().expect("one schema per variant").len();
     assert_eq!(

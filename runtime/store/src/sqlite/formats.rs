@@ -11,7 +11,7 @@ pub(crate) struct Format {
     pub(crate) known: u32,
 }
 
-pub(crate) const JOURNAL: Format = Format::new(JOURNAL_FILE, 20);
+pub(crate) const JOURNAL: Format = Format::new(JOURNAL_FILE, 21);
 pub(crate) const VIEWS: Format = Format::new(VIEWS_FILE, 17);
 pub(crate) const CONTROL: Format = Format::new(CONTROL_FILE, 3);
 pub(crate) const KNOWLEDGE: Format = Format::new(KNOWLEDGE_FILE, 4);

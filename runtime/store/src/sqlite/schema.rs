@@ -140,6 +140,9 @@ const JOURNAL_MIGRATIONS: [&str; JOURNAL_FORMAT as usize] = [
     "
     -- Event formats 16 and 17: the messages that steer a turn, whether it teaches, and a job's labels and end user.
 ",
+    "
+    -- Event format 18: the version of a job's prompts, and the warnings of its tasks.
+",
 ];
 
 /// Opens the journal for its one writer and brings its tables up to date.

@@ -47,7 +47,7 @@ impl Arguments {
         let compile =
             || jsonschema::validator_for(&self.schema).expect("a generated schema is a valid schema");
         if let Some(flaws) = flaws(self.validator.get_or_init(compile), given) {
-            return Err(format!("the arguments do not fit: {flaws}"));
+            return Err(format!("the arguments do not match the schema: {flaws}"));
         }
         serde_json::from_value(given.clone()).map_err(|error| flaw("", &error.to_string()))
     }

@@ -18,11 +18,11 @@ pub const READ_BYTES_MAX: u64 = 16 * 1024;
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ListFiles {
-    /// Only paths that begin with this; empty for all.
+    /// List only paths with this prefix.
     #[serde(default)]
     #[schemars(length(max = 4096))]
     prefix: String,
-    /// Only paths that come after this one in alphabetical order, to go on with a list that was cut.
+    /// List only paths that sort after this one, to continue a long list.
     #[serde(default)]
     #[schemars(length(max = 4096))]
     after: String,
@@ -30,8 +30,8 @@ pub(super) struct ListFiles {
 
 impl Work for ListFiles {
     const NAME: &'static str = "list_files";
-    const DESCRIPTION: &'static str = "Lists the documents that this job may read, with kind and length in bytes, \
-        and the files that cannot be read, with the reason.";
+    const DESCRIPTION: &'static str =
+        "Lists the documents that you can read, with their type and size, and any files that cannot be read.";
 
     fn work(self, view: &View) -> Result<ToolOutput, String> {
         let listing = view.listing().map_err(|error| error.to_string())?;
@@ -61,7 +61,7 @@ impl Work for ListFiles {
                 skipped.reason.words()
             ));
         }
-        Ok(output.finish(&format!("go on with after=\"{last_shown}\", or give a prefix")))
+        Ok(output.finish(&format!("continue with after=\"{last_shown}\", or give a prefix")))
     }
 }
 
@@ -78,7 +78,7 @@ const fn kind_word(kind: DocumentKind) -> &'static str {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ReadFile {
-    /// Path of the document, as `list_files` and `search` give it.
+    /// The document's path, as listed or found by another tool.
     #[schemars(length(min = 1, max = 4096))]
     path: String,
     /// First byte to read.
@@ -96,15 +96,14 @@ const fn bytes_default() -> u64 {
 
 impl Work for ReadFile {
     const NAME: &'static str = "read_file";
-    const DESCRIPTION: &'static str = "Reads a range of bytes of one document as stored on disk, with its markup. \
-        Quotations must be copied from what this or `search` returns.";
+    const DESCRIPTION: &'static str = "Reads a document, or a byte range of it, with its markup. Copy quotations exactly from this or `search`.";
 
     fn work(self, view: &View) -> Result<ToolOutput, String> {
         let document = view.document(&self.path)?;
         let path = name::shown(&document.path);
         if self.start >= document.bytes.max(1) {
             return Err(format!(
-                "`{path}` has only {} bytes; `start` must be below",
+                "`{path}` has only {} bytes; use a smaller `start`",
                 document.bytes
             ));
         }
@@ -133,7 +132,7 @@ impl ReadFile {
         );
         if end < all {
             let rest = format!(
-                "[cut: {} of {all} bytes shown; go on with start={end}]\n",
+                "[cut: {} of {all} bytes shown; continue with start={end}]\n",
                 end - start
             );
             text.push_str(&rest);

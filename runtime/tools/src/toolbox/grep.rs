@@ -42,7 +42,7 @@ pub(super) struct Grep {
     #[serde(default)]
     #[schemars(length(max = 400))]
     glob: String,
-    /// Whether upper and lower case are equal.
+    /// Whether the search ignores case.
     #[serde(default)]
     ignore_case: bool,
     /// Number of lines to show before and after each match.

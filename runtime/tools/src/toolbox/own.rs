@@ -32,7 +32,7 @@ mod programs;
 mod skills;
 mod writes;
 
-/// Most bytes of a result. A model is shown the first [`OUTPUT_BYTES_MAX`] of them.
+/// Maximum bytes of a result. A model reads it in pages.
 pub const RESULT_BYTES_MAX: usize = 1024 * 1024;
 
 /// Most characters of what a tool says of its failure.
@@ -78,24 +78,8 @@ impl OwnToolRunner {
 
     /// Runs one call of a tool.
     pub(super) async fn run(&self, context: &ToolContext, (tool, call): (&OwnTool, &ToolCall)) -> ToolOutput {
-        let text = match self.result(context, (tool, call)).await {
-            Ok(text) => text,
-            Err(output) => return output,
-        };
-        let is_long = !context.needs_whole && text.len() > OUTPUT_BYTES_MAX;
-        ToolOutput {
-            ok: true,
-            text: if is_long { beginning(&text) } else { text },
-            truncated: is_long,
-            passages: Vec::new(),
-            is_unknown: false,
-            hindrance: None,
-            question: None,
-            edit: None,
-            has_edited: false,
-            is_repeat: false,
-            note: None,
-        }
+        let result = self.result(context, (tool, call)).await;
+        result.map_or_else(|output| output, ToolOutput::success)
     }
 
     /// The whole result; else what the caller is told instead.
@@ -322,13 +306,6 @@ fn shortened(text: &str) -> String {
     }
     let shown = &text[..text.floor_char_boundary(OUTPUT_BYTES_MAX)];
     format!("{shown}\n[cut: the rest of the result is too long to keep]")
-}
-
-/// The beginning of a long result, with a marker that says so.
-fn beginning(text: &str) -> String {
-    let end = text.floor_char_boundary(OUTPUT_BYTES_MAX);
-    let (shown, all) = (&text[..end], text.len());
-    format!("{shown}\n[cut: {end} of {all} bytes shown; ask for less to see all]\n")
 }
 
 #[cfg(test)]

@@ -16,10 +16,10 @@ use super::views::View;
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Search {
-    /// Words to look for; the more of them a passage has, and the rarer they are, the higher it ranks.
+    /// Keywords to search for.
     #[schemars(length(min = 1, max = 400))]
     query: String,
-    /// Most passages to return.
+    /// Maximum number of passages to return.
     #[serde(default = "limit_default")]
     #[schemars(range(min = 1, max = 20))]
     limit: usize,
@@ -31,8 +31,8 @@ const fn limit_default() -> usize {
 
 impl Work for Search {
     const NAME: &'static str = "search";
-    const DESCRIPTION: &'static str = "Finds the passages of the job's documents that fit a query best, with their \
-        paths, places and text.";
+    const DESCRIPTION: &'static str =
+        "Searches the documents by keywords, and returns the best passages with their paths.";
 
     fn work(self, view: &View) -> Result<ToolOutput, String> {
         let index = view.index().map_err(|error| error.to_string())?;

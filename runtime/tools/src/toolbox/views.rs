@@ -124,7 +124,7 @@ fn missing(listing: &Listing, path: &str) -> String {
         .collect();
     let path: String = path.chars().take(200).collect();
     if alike.is_empty() {
-        format!("`{path}` is not among the job's documents; `list_files` names them")
+        format!("`{path}` is not among the job's documents; `list_files` lists the valid paths")
     } else {
         format!(
             "`{path}` is not among the job's documents; did you mean `{}`?",

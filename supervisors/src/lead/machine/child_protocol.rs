@@ -13,6 +13,7 @@ use anthill_contracts::job::child::{ChildUsage, ParentTask, RelayedCall};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::job::plan::{Plan, PlanNode};
+use anthill_contracts::job::prompts::TaskWarning;
 use anthill_contracts::job::provenance::{ForkPoint, Provenance};
 use anthill_contracts::job::shape::Part;
 use anthill_contracts::job::spec::{JobSpec, Omission, Shape};
@@ -81,6 +82,7 @@ pub struct ChildReport {
     /// The name of the node that runs it, if that is known.
     pub node: Option<String>,
     pub(super) usage: ChildUsage,
+    pub(super) warnings: Vec<TaskWarning>,
     /// The calls that it waits for, each with the name of its caller's plan node.
     pub calls: Vec<(Arc<RelayedCall>, String)>,
     pub(super) open_tasks: BTreeSet<TaskId>,
@@ -121,6 +123,7 @@ impl ChildReport {
             seq,
             node: None,
             usage: usage_of(child),
+            warnings: child.task_warnings().collect(),
             calls: calls.collect(),
             open_tasks: open.map(|(task_id, _)| *task_id).collect(),
             stop: (!order.is_due(seq, child.status, child.reason)).then(|| stop_of(child, is_recent)),
@@ -276,6 +279,7 @@ pub(super) fn opening(
             author: PARTS_AUTHOR.to_owned(),
         },
     ];
+    events.extend(job.prompts.event());
     events.extend(job.rows.first_pass.as_ref().map(|_| JobEvent::RowsRetried {
         model: Some(current.model.clone()),
     }));

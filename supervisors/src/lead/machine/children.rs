@@ -394,6 +394,9 @@ impl<B: Bugs> Lead<B> {
         match (stop, &before.phase) {
             _ if !is_wanted => {}
             (ChildStop::Succeeded { output, work }, _) => {
+                for warning in report.warnings {
+                    self.record.emit(JobEvent::TaskWarned { task_id, warning });
+                }
                 self.adopt_work(task_id, work);
                 self.succeed(task_id, output);
             }

@@ -47,6 +47,10 @@ impl<B: Bugs> Lead<B> {
             .roles
             .bundle()
             .delegates_of(node.role.as_deref().unwrap_or_default());
+        // Programs rely on the documented default, which is the first role.
+        if role.is_none() && allowed.len() > 1 && self.is_model(parent) && !self.roles.is_v1() {
+            return Err(format!("missing `role`: choose `{}`", allowed.join("` or `")));
+        }
         let named = allowed.iter().find(|name| role.is_none_or(|role| role == **name));
         let role = named
             .and_then(|name| self.roles.get(name))

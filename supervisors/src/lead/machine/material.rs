@@ -138,6 +138,9 @@ impl<'a> Material<'a> {
                     _ => None,
                 })
                 .flatten(),
+            earlier_reasons: (task.reviews.iter().flat_map(|review| &review.violations))
+                .map(|violation| violation.reason)
+                .collect(),
             past: self.past(key, task, |step| {
                 step.phase == Phase::Review && step.round == round
             }),

@@ -44,6 +44,10 @@ impl<B: Bugs> Lead<B> {
             AgentEvent::Claims(step_id, name) => self.record.claim(from, step_id, name),
             AgentEvent::Calls(intent) => self.on_call(cx, from, &intent),
             AgentEvent::Called(outcome) => self.on_called(cx, from, outcome),
+            AgentEvent::Warned(warning) => self.record.emit(JobEvent::TaskWarned {
+                task_id: from.task_id,
+                warning,
+            }),
             AgentEvent::Stopped => self.on_stopped(from),
             AgentEvent::StepTaken {
                 step,

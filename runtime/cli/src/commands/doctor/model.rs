@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use anthill_actors::answer::written_calls;
 use anthill_contracts::id::ModelName;
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::ports::model::{
@@ -103,6 +104,13 @@ fn findings(model: &ModelName, replies: &[ModelReply]) -> Vec<Check> {
         _ if last.tool_calls.iter().any(|call| call.tool == TOOL) => {
             Check::new("tools", Verdict::Good, "it called the tool")
         }
+        _ if replies.iter().any(|reply| written_calls::find(&reply.text, &[TOOL.to_owned()]).is_some()) => Check::new(
+            "tools",
+            Verdict::Warning,
+            "its tool call came back as text, so the server does not parse this model's calls and roles with tools will fail; \
+             use a chat template that renders tool calls (llama.cpp: --jinja --chat-template-file; vLLM: --enable-auto-tool-choice \
+             --tool-call-parser)",
+        ),
         StopReason::Refusal | StopReason::Filtered => {
             Check::new("tools", Verdict::Warning, "not tested: it refused the request")
         }

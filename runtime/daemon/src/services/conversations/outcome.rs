@@ -1,5 +1,6 @@
 //! Reads the outcome of a turn from its job, and applies the agent's notes, reminders and messages.
 
+use anthill_bundle::roles::Roles;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TaskId};
@@ -8,8 +9,10 @@ use anthill_contracts::job::conversation::{
     CONVERSATION_TOOLS, DEFERRED, REMEMBER, REMIND, Remind, Reminder, SendMessage, TurnCall, TurnContext,
     TurnStep, as_preface,
 };
+use anthill_contracts::job::event::PROMPTS_FORMAT;
 use anthill_contracts::job::state::JobState;
 use anthill_contracts::job::step::StepKind;
+use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::calls::{CallCursor, CallFilter, CallView};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::colony::{JobReads, PAGE_ROWS_MAX};
@@ -18,15 +21,16 @@ use anthill_contracts::ports::model::ModelReply;
 use anthill_contracts::ports::store::{JobRow, JobStatus, StepRow};
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
 use anthill_contracts::{codes, stored};
-use anthill_supervisors::conversation::{Attachment, Sender, Turn, unstarted};
-use anthill_text::line::shortened;
+use anthill_supervisors::conversation::{Attachment, ModelFeedback, Sender, Turn, unstarted};
+use anthill_text::share::fair_share;
 
 use super::ConversationService;
 use super::log::Address;
 use super::notes::Notes;
 
 const READS_MAX: usize = 20;
-const CALL_CHARS_MAX: usize = 1000;
+/// The bytes of a call's arguments and of its result that the history keeps, however many calls a turn has.
+const CALL_BYTES_MIN: usize = 1000;
 const REMINDERS_MAX: usize = 32;
 
 /// Whether the same request may succeed later.
@@ -69,6 +73,7 @@ impl ConversationService {
         let jobs = self.jobs.reads(&turn.sender.caller);
         let mut context = turn.spec.conversation.as_deref().cloned().unwrap_or_default();
         let steps = jobs.steps(job.job_id).await?;
+        let feedback = self.model_feedback(turn, &job, &steps);
         let mut end = TurnEnd {
             preface: preface_of(&*jobs, job.job_id, &steps).await?,
             steered: steps
@@ -102,23 +107,48 @@ impl ConversationService {
                     }
                 }
             }
-            end.calls.push(TurnCall {
-                arguments: shortened(&call.arguments, CALL_CHARS_MAX),
-                result: shortened(&call.result, CALL_CHARS_MAX),
-                ..call
-            });
+            end.calls.push(call);
         }
+        // An eighth of the context, at four bytes for a token: half of what makes a summary due.
+        shorten(
+            &mut end.calls,
+            feedback
+                .window_tokens
+                .unwrap_or(turn.spec.work.context_tokens_max) as usize
+                / 2,
+        );
         if job.status == JobStatus::Cancelled {
             end.text = self.unfinished_text(job.job_id, &end.preface).await;
         }
         if job.status != JobStatus::Succeeded {
             end.detail = turn.stop.clone().or(job.detail).unwrap_or_default();
         } else if let Some(output) = job.output {
+            end.detail = job.warnings.join("; ");
             String::from_utf8_lossy(jobs.body(job.job_id, output).await?.bytes())
                 .trim_end()
                 .clone_into(&mut end.text);
         }
-        Ok((ended(turn, end), Attachment::Reminders(context.reminders)))
+        let attachment =
+            if feedback != ModelFeedback::default() && self.cluster.has_format(PROMPTS_FORMAT).await? {
+                Attachment::Outcome(context.reminders, feedback)
+            } else {
+                Attachment::Reminders(context.reminders)
+            };
+        Ok((ended(turn, end), attachment))
+    }
+
+    fn model_feedback(&self, turn: &Turn, job: &JobRow, steps: &[StepRow]) -> ModelFeedback {
+        let of_models = steps
+            .iter()
+            .filter(|step| matches!(step.kind, StepKind::Model { .. }));
+        let mut failures = of_models.filter_map(|step| step.details.as_ref()?.failure.as_ref());
+        let window_tokens = self.node.prompt_tokens_max(&turn.spec, &Roles::none());
+        ModelFeedback {
+            is_filtered: job.reason == Some(ReasonCode::AnswerRefused),
+            was_too_long: job.reason == Some(ReasonCode::PromptTooLong)
+                || failures.any(|failure| failure.starts_with(codes::PROMPT_TOO_LONG.id)),
+            window_tokens: window_tokens.filter(|tokens| *tokens < turn.spec.work.context_tokens_max),
+        }
     }
 
     async fn apply(
@@ -188,6 +218,21 @@ impl ConversationService {
                     .map(drop)
             }
         }
+    }
+}
+
+/// Cuts the longest arguments and results until all fit in this many bytes, and says so in each.
+fn shorten(calls: &mut [TurnCall], bytes_max: usize) {
+    let sizes = calls
+        .iter()
+        .flat_map(|call| [call.arguments.len(), call.result.len()]);
+    let share = fair_share(sizes, bytes_max).max(CALL_BYTES_MIN);
+    let texts = calls
+        .iter_mut()
+        .flat_map(|call| [&mut call.arguments, &mut call.result]);
+    for text in texts.filter(|text| text.len() > share) {
+        let end = text.floor_char_boundary(share);
+        text.replace_range(end.., &format!(" [{} more bytes omitted]", text.len() - end));
     }
 }
 

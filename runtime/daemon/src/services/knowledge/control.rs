@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anthill_contracts::codes;
+use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ScopePath, SignalId};
 use anthill_contracts::knowledge::external::{
@@ -315,7 +316,11 @@ impl Control {
 
 impl KnowledgeControl for Control {
     fn recall(&self, query: RecallQuery) -> Answer<'_, Recalled> {
-        Box::pin(self.external().recall(query))
+        Box::pin(self.external().recall(query, None))
+    }
+
+    fn recall_after(&self, query: RecallQuery, response: Digest) -> Answer<'_, Recalled> {
+        Box::pin(self.external().recall(query, Some(response)))
     }
 
     fn outcome(&self, report: OutcomeReport) -> Answer<'_, OutcomeResponse> {

@@ -1,8 +1,8 @@
 //! The three calls of external agents: validation, the class of evidence, and the node that handles a receipt.
 
-use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
+use anthill_contracts::id::{JobId, ReceiptId};
 use anthill_contracts::knowledge::external::{
     Counting, DEFAULT_KIND, LessonProposal, OutcomeReport, OutcomeResponse, Proposed, RecallQuery, Recalled,
     ReceiptCall, ReceiptRequest, ReceiptResult, ReceiptToken, RunVerdict,
@@ -11,9 +11,12 @@ use anthill_contracts::knowledge::signal::{EvidenceClass, TaskExcerpt};
 use anthill_contracts::knowledge::verdict::lesson_text;
 use anthill_contracts::ports::fleet::{PeerAnswer, PeerQuestion};
 use anthill_contracts::ports::identity::{Caller, caller_id};
+use anthill_contracts::ports::model::ModelReply;
+use anthill_contracts::{codes, stored};
 use anthill_knowledge::KnowledgeHandle;
 use anthill_signals::base::ExternalRecall;
 use anthill_signals::choice::hygiene::task_excerpt;
+use serde_json::Value;
 
 use super::KnowledgeServiceArguments;
 use crate::entropy;
@@ -27,7 +30,12 @@ pub(super) struct ExternalCalls<'a> {
 }
 
 impl ExternalCalls<'_> {
-    pub(super) async fn recall(self, query: RecallQuery) -> Result<Recalled, UserError> {
+    /// `response` names an earlier response of the model endpoint, whose receipt is used again if it has one.
+    pub(super) async fn recall(
+        self,
+        query: RecallQuery,
+        response: Option<Digest>,
+    ) -> Result<Recalled, UserError> {
         query.check()?;
         let scope = query.kind.clone().or_else(|| DEFAULT_KIND.parse().ok());
         let scope = scope.expect("the default kind is a scope");
@@ -41,7 +49,27 @@ impl ExternalCalls<'_> {
             task,
             ..ExternalRecall::new(query, scope, tenant, caller, entropy::random())
         };
-        Ok(self.handle.recall_external(recall, has_episode).await?)
+        let earlier = match response {
+            Some(response) => self.receipt_of(response).await?,
+            None => has_episode.then_some(recall.ask.receipt_id),
+        };
+        Ok(self.handle.recall_external(recall, earlier).await?)
+    }
+
+    /// Returns the receipt that is the id of a recorded response.
+    async fn receipt_of(self, response: Digest) -> Result<Option<ReceiptId>, UserError> {
+        let Some(store) = &self.arguments.jobs else {
+            return Ok(None);
+        };
+        let Some(entry) = store
+            .memo(JobId::new(0, 0), self.caller.acting_tenant(), response)
+            .await?
+        else {
+            return Ok(None);
+        };
+        let reply: ModelReply = stored::decode_json("a response", store.blob(entry.output).await?.bytes())?;
+        let body: Option<Value> = reply.raw.and_then(|raw| serde_json::from_str(&raw.body).ok());
+        Ok(body.and_then(|body| Some(body["id"].as_str()?.parse::<ReceiptToken>().ok()?.id)))
     }
 
     pub(super) async fn outcome(self, report: OutcomeReport) -> Result<OutcomeResponse, UserError> {

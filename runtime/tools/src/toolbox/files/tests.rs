@@ -47,7 +47,7 @@ fn a_range_of_a_file_is_read_with_its_passages() {
     let output = bench.run("read_file", &json!({"path": "a.md", "start": 9, "bytes": 18}));
     assert_eq!(
         output.text,
-        "a.md, bytes 9 to 27 of 41:\nFirst **words**.\n\n\n[cut: 18 of 41 bytes shown; go on with start=27]\n"
+        "a.md, bytes 9 to 27 of 41:\nFirst **words**.\n\n\n[cut: 18 of 41 bytes shown; continue with start=27]\n"
     );
     assert_eq!(output.passages.len(), 1);
     assert_eq!(output.passages[0].text, "First words.");
@@ -57,7 +57,7 @@ fn a_range_of_a_file_is_read_with_its_passages() {
 #[test]
 fn a_call_returns_no_more_than_its_bound() {
     let bench = Bench::new(&[("a.txt", "words and ".repeat(10_000).as_bytes())]);
-    let cut = format!("[cut: {READ_BYTES_MAX} of 100000 bytes shown; go on with start={READ_BYTES_MAX}]");
+    let cut = format!("[cut: {READ_BYTES_MAX} of 100000 bytes shown; continue with start={READ_BYTES_MAX}]");
     for (bytes, is_less) in [(READ_BYTES_MAX, false), (READ_BYTES_MAX + 1, true)] {
         let output = bench.run("read_file", &json!({"path": "a.txt", "bytes": bytes}));
         assert!(output.text.contains(&cut), "{bytes} bytes");
@@ -119,7 +119,7 @@ fn what_cannot_be_read_is_refused_with_a_hint() {
     assert_eq!(refusal("x.bin", 0), "`x.bin` cannot be read: not text");
     assert_eq!(
         refusal("sub/a.txt", 11),
-        "`sub/a.txt` has only 11 bytes; `start` must be below"
+        "`sub/a.txt` has only 11 bytes; use a smaller `start`"
     );
     for path in [".env", "../secret", "/etc/passwd", "sub"] {
         assert!(

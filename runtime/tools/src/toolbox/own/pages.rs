@@ -198,7 +198,7 @@ impl Pages {
             }
         }
         Err(ToolOutput::failure(format!(
-            "the page leads to others more than {HOPS_MAX} times"
+            "the URL redirects more than {HOPS_MAX} times"
         )))
     }
 
@@ -361,7 +361,7 @@ fn postponement(response: &Response) -> Option<Postponement> {
 
 /// An answer without the page.
 fn refused(status: StatusCode, said: &str) -> ToolOutput {
-    let text = format!("it was answered with {status}: {}", said.trim());
+    let text = format!("the server responded with status {status}: {}", said.trim());
     let is_busy = matches!(
         status,
         StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS
@@ -396,9 +396,9 @@ fn lost(error: &reqwest::Error) -> ToolOutput {
         cause = inner.source();
     }
     let what = if error.is_connect() {
-        "there is no connection"
+        "cannot connect to the server"
     } else {
-        "the connection broke"
+        "the connection to the server was lost"
     };
     let text = format!("{what}{causes}");
     if is_private {

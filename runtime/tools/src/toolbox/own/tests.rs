@@ -207,15 +207,12 @@ async fn what_a_person_has_to_mend_is_no_failure_of_the_agent() {
 }
 
 #[tokio::test]
-async fn a_long_result_is_cut_for_a_model_and_whole_for_a_program() {
+async fn a_long_result_is_whole_so_that_a_model_can_page_through_it() {
     let text = "x".repeat(OUTPUT_BYTES_MAX + 1);
-    let whole = output(("say", &text), None, true).await;
-    assert!(whole.text == text && !whole.truncated);
-    let cut = output(("say", &text), None, false).await;
-    let marker = format!("\n[cut: {OUTPUT_BYTES_MAX} of {} bytes shown", text.len());
-    assert!(cut.truncated && cut.text.contains(&marker));
-    let shown = output(("say", &text[1..]), None, false).await;
-    assert!(shown.text == text[1..] && !shown.truncated);
+    for needs_whole in [true, false] {
+        let whole = output(("say", &text), None, needs_whole).await;
+        assert!(whole.text == text && !whole.truncated);
+    }
 }
 
 #[tokio::test]

@@ -76,7 +76,7 @@ struct Output {
 impl Bash {
     pub(super) const DESCRIPTION: &str = "Runs a command in the project's root and returns its output and exit code. Changes to \
         files are kept; the current directory, variables and background processes are not. The project is a copy without \
-        `.git`, and commands may lack network access.";
+        `.git`, and commands may lack network access. The middle of a long output is cut; to read all of it, redirect it to a file.";
 }
 
 impl Shell {

@@ -139,7 +139,10 @@ async fn a_page_is_read_without_the_secrets_that_were_sent() {
         .read("nowhere", &hosts)
         .await
         .expect_err("there is no page");
-    assert_eq!(refused.text, "it was answered with 404 Not Found: no such page");
+    assert_eq!(
+        refused.text,
+        "the server responded with status 404 Not Found: no such page"
+    );
 }
 
 /// The page of an error was cut first, and half a token at its end was not known for one.
@@ -149,7 +152,7 @@ async fn no_part_of_a_secret_is_told() {
     let hosts = servers.hosts();
     let said = r#"{"said":"[authorization]"}"#;
     assert_eq!(servers.read("escape/200", &hosts).await, Ok(said.to_owned()));
-    let begin = "it was answered with 404 Not Found: ";
+    let begin = "the server responded with status 404 Not Found: ";
     let refused = servers.read("escape/404", &hosts).await;
     assert_eq!(
         refused.expect_err("there is no page").text,
@@ -194,7 +197,7 @@ async fn trouble_that_may_pass_is_asked_again() {
     let gone = read("http://127.0.0.1:9/", &["127.0.0.1:9".to_owned()]).await;
     let gone = gone.expect_err("no server listens there");
     assert!(
-        gone.is_unknown && gone.text.starts_with("there is no connection: "),
+        gone.is_unknown && gone.text.starts_with("cannot connect to the server: "),
         "{gone:?}"
     );
 }

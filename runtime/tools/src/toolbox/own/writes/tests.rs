@@ -274,7 +274,11 @@ async fn the_status_decides_the_outcome_of_a_send() {
             assert!(is_expected, "{status}: {outcome}");
         }
     }
-    assert!(sent("<close>").await.starts_with("unknown: the connection broke"));
+    assert!(
+        sent("<close>")
+            .await
+            .starts_with("unknown: the connection to the server was lost")
+    );
 }
 
 #[tokio::test]

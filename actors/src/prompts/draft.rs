@@ -1,0 +1,469 @@
+//! A request under construction, and the order in which its parts are left out when it exceeds a limit.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use anthill_bundle::roles::NotReady;
+use anthill_contracts::job::document::Passage;
+use anthill_contracts::ports::model::{Message, ModelRequest, ModelSettings, RequestHints, usual_tokens};
+use anthill_contracts::ports::native::{Piece, Ranking};
+use anthill_text::overlap::{overlap_with, words};
+use minijinja::value::Serde;
+use minijinja::{Value, context};
+use serde_json::Value as Json;
+
+use super::history::History;
+use super::pages::{INPUT_STEP, Pager};
+use super::turns::{self, Drafted};
+use super::{Manifest, Part, WorkOrder, body, fence, signals};
+use crate::plain::ROW;
+
+/// Tokens that a provider adds to a message for its frame.
+const MESSAGE_TOKENS: u64 = 4;
+
+/// A piece of text cut below this many bytes says nothing any more and is left out.
+const PIECE_BYTES_MIN: usize = 64;
+
+/// A tool's result of fewer bytes than this saves nothing when a marker takes its place.
+const RESULT_BYTES_MIN: usize = 256;
+
+/// The parts that all requests of an agent start with.
+#[derive(Debug)]
+pub(super) struct Opening {
+    pub(super) order: WorkOrder,
+    /// The standing instructions.
+    pub(super) system: String,
+    /// The first turn with nothing left out.
+    pub(super) first_turn: String,
+    /// What others have learned, in words.
+    pub(super) signals: String,
+    /// Estimated tokens of the tools that may be called.
+    pub(super) tools_tokens: u64,
+    pub(super) history: Option<History>,
+    pub(super) pager: Option<Pager>,
+}
+
+impl Opening {
+    /// Returns how many bytes at the start of the first message other tasks have too: the goal, and in a map its instructions.
+    fn shared_bytes(&self) -> usize {
+        let order = &self.order;
+        let Some(rest) = self.first_turn.strip_prefix(&order.goal) else {
+            return 0;
+        };
+        let instructions = order.instructions.as_deref().filter(|_| order.is_of_map);
+        let rest = instructions
+            .and_then(|text| rest.trim_start().strip_prefix(text))
+            .unwrap_or(rest);
+        self.first_turn.len() - rest.len()
+    }
+}
+
+/// The limits of a request, in tokens.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Limits {
+    /// Above this, results and turns that the model has seen are left out.
+    pub(super) seen: u64,
+    /// Above this, pieces of the material are left out too.
+    pub(super) material: u64,
+}
+
+pub(super) fn first_turn(
+    order: &WorkOrder,
+    signals: &str,
+    pieces: &[Piece],
+    left_out: usize,
+) -> Result<String, NotReady> {
+    let row = order.material.data.get(ROW).and_then(Json::as_object);
+    let body = row.map_or_else(|| body::of(pieces, order.material.ranking), fence::cells);
+    let contract = order.role.contract(order.takes_lessons);
+    let common = context! {
+        goal => order.goal.as_str(),
+        params => Value::from(Serde(&order.params)),
+        instructions => order.instructions.as_deref(),
+        fence => fence::name(&body),
+        body => body.as_str(),
+        left_out => left_out,
+        signals => signals,
+        signals_fence => fence::name(signals),
+        lessons => order.takes_lessons,
+        schema => contract.map(|contract| contract.schema.schema.to_string()),
+        about => order.roles.worded("Input to work on"),
+    };
+    let words = context! { ..Value::from(Serde(&order.material.words)), ..common };
+    match row {
+        Some(_) => order.roles.row(&order.role, words),
+        None => order.roles.user(&order.role, words),
+    }
+}
+
+/// A request under construction.
+pub(super) struct Draft<'a> {
+    opening: &'a Opening,
+    /// What is left of the pieces; all of them, until the first one must go.
+    kept: Option<Kept>,
+    /// What is left of the earlier turns of a chat.
+    history: Option<Cow<'a, History>>,
+    pub(super) later: Vec<Drafted>,
+    /// How many of `later` belong to earlier conversations, and are recounted in the first message.
+    folded: usize,
+}
+
+/// Pieces of which some were left out.
+struct Kept {
+    pieces: Vec<Option<Piece>>,
+    /// Those that are still in, the most important first.
+    ranking: Vec<usize>,
+}
+
+impl Kept {
+    fn of(order: &WorkOrder) -> Self {
+        Self {
+            pieces: order.material.pieces.iter().cloned().map(Some).collect(),
+            ranking: ranking(order),
+        }
+    }
+
+    fn left(&self) -> Vec<Piece> {
+        self.pieces.iter().flatten().cloned().collect()
+    }
+}
+
+impl<'a> Draft<'a> {
+    pub(super) fn new(opening: &'a Opening) -> Self {
+        Self {
+            opening,
+            kept: None,
+            history: opening.history.as_ref().map(Cow::Borrowed),
+            later: Vec::new(),
+            folded: 0,
+        }
+    }
+
+    /// Moves the messages so far into the first one. So that the new conversation has room to grow, old tool results are
+    /// left out down to half the limit, and in a tool loop old turns and the material down to three quarters.
+    pub(super) fn fold(&mut self, limits: Limits) {
+        self.folded = self.later.len();
+        self.later.iter_mut().for_each(Drafted::fold);
+        let target = limits.seen / 2;
+        let mut excess = self.manifest().tokens().saturating_sub(target);
+        while excess > 0 {
+            match self.leave_out_old_result() {
+                0 => break,
+                saved => excess = excess.saturating_sub(saved),
+            }
+        }
+        if self.folded == 0 || self.opening.order.callable_tools().is_empty() {
+            return;
+        }
+        excess = excess.saturating_sub(target / 2 + limits.material - limits.seen);
+        while excess > 0 {
+            let saved = match self.leave_out_turn() {
+                0 => self.leave_out_piece(excess),
+                saved => saved,
+            };
+            if saved == 0 {
+                break;
+            }
+            excess = excess.saturating_sub(saved);
+        }
+    }
+
+    /// Leaves out old tool results, then old turns of a chat, then pieces of the material, until the draft is within its limits.
+    pub(super) fn shorten(&mut self, limits: Limits) {
+        loop {
+            let tokens = self.manifest().tokens();
+            let mut saved = 0;
+            while tokens.saturating_sub(saved) > limits.seen {
+                let before = saved;
+                let material_excess = (tokens - saved).saturating_sub(limits.material);
+                saved += self.leave_out_old_result();
+                if saved == before && (material_excess > 0 || self.folded == 0) {
+                    saved += self.leave_out_turn();
+                }
+                if saved == before && material_excess > 0 {
+                    saved += self.leave_out_piece(material_excess);
+                }
+                if saved == before {
+                    saved += self.leave_out_last_result();
+                }
+                if saved == before {
+                    break;
+                }
+            }
+            if saved == 0 {
+                return;
+            }
+        }
+    }
+
+    /// The oldest result of a tool, but never the newest.
+    fn leave_out_old_result(&mut self) -> u64 {
+        let mut results = self
+            .later
+            .iter_mut()
+            .filter(|drafted| is_worth_leaving_out(drafted));
+        let oldest = results.next().filter(|oldest| !oldest.is_unread);
+        match (oldest, results.next()) {
+            (Some(oldest), Some(_)) => marked(oldest),
+            _ => 0,
+        }
+    }
+
+    fn leave_out_last_result(&mut self) -> u64 {
+        let mut results = self.later.iter_mut();
+        let last = results.find(|drafted| is_worth_leaving_out(drafted) && !drafted.is_unread);
+        last.map_or(0, marked)
+    }
+
+    /// The oldest turn of a chat.
+    fn leave_out_turn(&mut self) -> u64 {
+        let order = &self.opening.order;
+        let (Some(history), Some(context)) = (&mut self.history, &order.conversation) else {
+            return 0;
+        };
+        if history.messages.is_empty() || order.roles.is_v1() {
+            return 0;
+        }
+        let shorter = History::of(context, &order.roles, history.skipped + 1);
+        let saved = usual_tokens(history.bytes.saturating_sub(shorter.bytes)).max(1);
+        *history = Cow::Owned(shorter);
+        saved
+    }
+
+    /// Returns the text of the material that is left out.
+    pub(super) fn omitted_input(&self) -> String {
+        let material = &self.opening.order.material;
+        let kept = self.kept.iter().flat_map(|kept| &kept.pieces);
+        let rests = material.pieces.iter().zip(kept).filter_map(|(piece, kept)| {
+            let rest = &piece.text[kept.as_ref().map_or(0, |kept| kept.text.len())..];
+            (!rest.is_empty()).then(|| Piece {
+                text: rest.to_owned(),
+                ..piece.clone()
+            })
+        });
+        body::of(&rests.collect::<Vec<_>>(), material.ranking)
+    }
+
+    /// Whether it lacks a result or a turn of a chat.
+    pub(super) fn is_shortened(&self) -> bool {
+        self.later.iter().any(|drafted| drafted.left_out)
+            || self.history.as_ref().is_some_and(|history| history.skipped > 0)
+    }
+
+    /// The least important piece; the most important one is cut before it goes too.
+    fn leave_out_piece(&mut self, excess: u64) -> u64 {
+        let order = &self.opening.order;
+        let kept = self.kept.get_or_insert_with(|| Kept::of(order));
+        let Some(least) = kept.ranking.pop() else {
+            return 0;
+        };
+        let Some(piece) = &mut kept.pieces[least] else {
+            return 0;
+        };
+        let tokens = usual_tokens(piece.text.len()).max(1);
+        let keep = usize::try_from(tokens.saturating_sub(excess + 1)).unwrap_or(0) * 4;
+        let is_cuttable = order.material.ranking == Ranking::ByQuestion;
+        if kept.ranking.is_empty() && is_cuttable && keep >= PIECE_BYTES_MIN {
+            piece.text.truncate(piece.text.floor_char_boundary(keep));
+            if let Some(text) = piece.data.get_mut("text") {
+                *text = piece.text.as_str().into();
+            }
+            let left = usual_tokens(piece.text.len());
+            kept.ranking.push(least);
+            return tokens - left;
+        }
+        kept.pieces[least] = None;
+        tokens
+    }
+
+    pub(super) fn manifest(&self) -> Manifest {
+        let opening = self.opening;
+        let learned = usual_tokens(opening.signals.len());
+        let matter = usual_tokens(self.first_turn().len()) + MESSAGE_TOKENS;
+        let schema = opening.order.contract().map_or(0, |contract| contract.tokens);
+        let mut parts = vec![
+            part("system", usual_tokens(opening.system.len()) + MESSAGE_TOKENS, 0),
+            part("tools", opening.tools_tokens, 0),
+            part("answer_schema", schema, 0),
+            part("matter", matter - learned.min(matter), self.left_out()),
+        ];
+        parts.extend(self.history.iter().map(|history| {
+            part(
+                "history",
+                usual_tokens(history.bytes) + MESSAGE_TOKENS * history.messages.len() as u64,
+                0,
+            )
+        }));
+        if self.folded > 0 {
+            parts.push(part("recap", usual_tokens(turns::RECAP.len()), 0));
+        }
+        if !opening.order.signals.is_empty() {
+            parts.push(Part {
+                signals: signals::learned(&opening.order.signals),
+                ..part("signals", learned, 0)
+            });
+        }
+        parts.extend(self.later.iter().map(|drafted| {
+            let tokens = usual_tokens(drafted.bytes()) + MESSAGE_TOKENS;
+            part(&drafted.name, tokens, usize::from(drafted.left_out))
+        }));
+        Manifest { parts }
+    }
+
+    fn left_out(&self) -> usize {
+        let pieces = self.kept.iter().flat_map(|kept| &kept.pieces);
+        pieces.filter(|piece| piece.is_none()).count()
+    }
+
+    pub(super) fn finish(self, settings: ModelSettings) -> ModelRequest {
+        let (mut first, data) = (self.first_turn().into_owned(), self.data());
+        let opening = self.opening;
+        let order = &opening.order;
+        if self.folded > 0 {
+            first.push_str(turns::RECAP);
+        }
+        let history = self.history.map(Cow::into_owned);
+        let shared_bytes = history
+            .as_ref()
+            .map_or_else(|| opening.shared_bytes(), History::shared_bytes);
+        let history = history.unwrap_or_default();
+        first.insert_str(0, &history.preface);
+        let mut later = self.later.into_iter().map(|drafted| drafted.message);
+        for message in later.by_ref().take(self.folded) {
+            turns::recount(&message, &mut first);
+        }
+        ModelRequest {
+            raw: None,
+            model: order.model.clone(),
+            system: opening.system.clone(),
+            messages: history
+                .messages
+                .into_iter()
+                .chain([Message::user(first)])
+                .chain(later)
+                .collect(),
+            tools: order.tools.clone(),
+            answer_schema: order
+                .contract()
+                .filter(|_| !order.thinks_aloud)
+                .map(|contract| contract.schema.clone()),
+            answer_tokens_max: order.answer_tokens_max,
+            data,
+            settings,
+            hints: RequestHints {
+                continues: !order.tools.is_empty(),
+                shared_bytes: Some(shared_bytes),
+                folded_messages: self.folded,
+                ..RequestHints::default()
+            },
+        }
+    }
+
+    fn first_turn(&self) -> Cow<'a, str> {
+        let Opening {
+            order,
+            first_turn: whole,
+            signals,
+            ..
+        } = self.opening;
+        let Some(kept) = &self.kept else {
+            return Cow::Borrowed(whole);
+        };
+        // The same template was filled with the same names before.
+        let shorter = first_turn(order, signals, &kept.left(), self.left_out());
+        let Ok(mut shorter) = shorter else {
+            return Cow::Borrowed(whole);
+        };
+        if !order.roles.is_v1() && !order.material.pieces.is_empty() {
+            shorter += "\n\n[Part of the input did not fit here.";
+            if let Some(pager) = self
+                .opening
+                .pager
+                .as_ref()
+                .filter(|pager| !pager.input.is_empty())
+            {
+                shorter.extend([" To read it, ", &pager.call(INPUT_STEP, 0), "."]);
+            }
+            shorter += "]";
+        }
+        Cow::Owned(shorter)
+    }
+
+    /// The same as data: what the prompt leaves out is left out here too.
+    fn data(&self) -> Json {
+        let material = &self.opening.order.material;
+        let mut data = material.data.clone();
+        if data.is_empty() {
+            return Json::Null;
+        }
+        data.insert("question".to_owned(), question(&self.opening.order).into());
+        if !material.list.is_empty() {
+            let pieces = match &self.kept {
+                Some(kept) => kept.left().into_iter().map(|piece| piece.data).collect(),
+                None => material.pieces.iter().map(|piece| piece.data.clone()).collect(),
+            };
+            data.insert(material.list.to_owned(), Json::Array(pieces));
+        }
+        if !self.opening.order.tools.is_empty() {
+            data.insert("found".to_owned(), serde_json::json!(self.found()));
+        }
+        let strategies = &self.opening.order.role.spec.strategies;
+        if let Some(strategy) = signals::action(&self.opening.order.signals, strategies) {
+            data.insert("strategy".to_owned(), strategy.into());
+        }
+        Json::Object(data)
+    }
+
+    /// Passages that tools have returned, each once, in the order in which they came.
+    fn found(&self) -> Vec<&Passage> {
+        let mut found: Vec<&Passage> = Vec::new();
+        for passage in self.later.iter().flat_map(|drafted| &drafted.passages) {
+            if !found.contains(&passage) {
+                found.push(passage);
+            }
+        }
+        found
+    }
+}
+
+/// Pieces in the order in which they matter: by what they share with the question, earlier ones first among equals, or as
+/// they are listed.
+fn ranking(order: &WorkOrder) -> Vec<usize> {
+    let pieces = &order.material.pieces;
+    let mut ranking: Vec<usize> = (0..pieces.len()).collect();
+    if order.material.ranking == Ranking::ByQuestion {
+        let question: BTreeSet<String> = words(&question(order));
+        ranking.sort_by_cached_key(|index| {
+            let overlap = overlap_with(&question, &body::with_header(&pieces[*index]));
+            (std::cmp::Reverse(overlap), *index)
+        });
+    }
+    ranking
+}
+
+/// The goal, and what is asked of the node beyond it.
+fn question(order: &WorkOrder) -> String {
+    match &order.instructions {
+        Some(instructions) => format!("{}\n{instructions}", order.goal),
+        None => order.goal.clone(),
+    }
+}
+
+fn is_worth_leaving_out(drafted: &Drafted) -> bool {
+    drafted.is_result && !drafted.left_out && drafted.bytes() >= RESULT_BYTES_MIN
+}
+
+fn marked(drafted: &mut Drafted) -> u64 {
+    let before = drafted.bytes();
+    drafted.leave_out();
+    usual_tokens(before.saturating_sub(drafted.bytes())).max(1)
+}
+
+fn part(name: &str, tokens: u64, left_out: usize) -> Part {
+    Part {
+        name: name.to_owned(),
+        tokens,
+        left_out,
+        signals: Vec::new(),
+    }
+}

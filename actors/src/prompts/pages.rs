@@ -1,0 +1,215 @@
+//! Paging: how much of each tool result a prompt shows, and the tool that reads the rest.
+//!
+//! A step records the whole result. The part that is shown depends only on the results of the same response and on the limit at that
+//! time, so it is the same in every later request, after a restart, and in a fork.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use anthill_contracts::id::ModelName;
+use anthill_contracts::job::bundle::CLAIM_TOOL;
+use anthill_contracts::job::conversation::CONVERSATION_TOOLS;
+use anthill_contracts::job::wait::EXPAND;
+use anthill_contracts::ports::model::Models;
+use anthill_contracts::ports::tool::{EffectClass, ToolCall, ToolOutput, ToolSpec};
+use anthill_text::share::fair_share;
+use serde_json::json;
+
+use super::WorkOrder;
+use crate::step_loop::{POST_ARTIFACT, Turn};
+
+/// Maximum bytes of a page. A subtask's report is not limited by it, because it was written for its reader.
+const PAGE_BYTES_MAX: usize = 24 * 1024;
+
+/// A shorter page would cost more in markers than it shows.
+const PAGE_BYTES_MIN: usize = 512;
+
+/// The step number that stands for the input that the first message had no room for.
+pub(super) const INPUT_STEP: u64 = 0;
+
+/// Returns the largest prompt that leaves room in a model's window for its answer, and for an error in the estimate of its tokens.
+pub fn prompt_tokens_max(models: &dyn Models, model: &ModelName, answer_tokens_max: u32) -> Option<u32> {
+    let window = models.provider(model).ok()?.context_tokens(model)?;
+    Some((window - answer_tokens_max.min(window / 4)) / 5 * 4)
+}
+
+/// The tool with which an agent reads on.
+#[derive(Debug)]
+pub(super) struct Pager {
+    name: &'static str,
+    /// Whether the role lists `expand` itself, and so may read the steps of its subtasks too.
+    is_listed: bool,
+    /// The input that the first message has no room for.
+    pub(super) input: String,
+}
+
+impl Pager {
+    /// Whether a result of one of these tools can be long.
+    pub(super) fn is_needed(order: &WorkOrder) -> bool {
+        let is_short =
+            |name: &str| CONVERSATION_TOOLS.contains(&name) || [CLAIM_TOOL, POST_ARTIFACT].contains(&name);
+        let own = &order.roles.own_tools().tools;
+        (order.tools.iter()).any(|tool| own.contains_key(&tool.name) || !is_short(&tool.name))
+    }
+
+    /// Adds the tool to those of an agent. It is there from the first request on, because a change of tools invalidates the cache.
+    pub(super) fn offer(order: &mut WorkOrder) -> Self {
+        let is_taken = order.roles.own_tools().tools.contains_key(EXPAND);
+        let name = if is_taken { "expand_result" } else { EXPAND };
+        let offset =
+            json!({ "type": "integer", "description": "The byte of the step's result to continue from." });
+        let listed = order.tools.iter_mut().find(|tool| !is_taken && tool.name == name);
+        let is_listed = listed.is_some();
+        match listed {
+            Some(tool) => Arc::make_mut(&mut tool.schema)["properties"]["offset"] = offset,
+            None => order.tools.push(ToolSpec {
+                name: name.to_owned(),
+                description: "Reads more of a shortened result. Use it only as a note in that result says."
+                    .to_owned(),
+                schema: Arc::new(json!({
+                    "type": "object",
+                    "properties": { "step": { "type": "integer" }, "offset": { "type": "integer" } },
+                    "required": ["step", "offset"],
+                })),
+                effect: EffectClass::Pure,
+            }),
+        }
+        Self {
+            name,
+            is_listed,
+            input: String::new(),
+        }
+    }
+
+    /// Returns the words that name the call which reads a step's result from an offset.
+    pub(super) fn call(&self, step: u64, offset: usize) -> String {
+        format!(
+            r#"call `{}` with {{"step": {step}, "offset": {offset}}}"#,
+            self.name
+        )
+    }
+
+    /// Returns the step and the offset that a call reads from, if it is a call for a page.
+    fn wanted(&self, call: &ToolCall) -> Option<(Option<u64>, usize)> {
+        // Small models put numbers in quotes.
+        let number = |name: &str| {
+            call.args[name]
+                .as_u64()
+                .or_else(|| call.args[name].as_str()?.parse().ok())
+        };
+        let is_for_lead = self.is_listed && (number("offset").is_none() || call.args["subtask"].is_string());
+        let offset = usize::try_from(number("offset").unwrap_or(0)).unwrap_or(usize::MAX);
+        (call.tool == self.name && !is_for_lead).then(|| (number("step"), offset))
+    }
+
+    fn text<'a>(&'a self, turns: &'a [Turn], step: u64) -> Option<&'a str> {
+        if step == INPUT_STEP {
+            return Some(self.input.as_str()).filter(|input| !input.is_empty());
+        }
+        turns.iter().find_map(|turn| match turn {
+            Turn::Tool { seq, output, .. } if step_of(*seq) == step => Some(output.text.as_str()),
+            _ => None,
+        })
+    }
+
+    /// Answers a call for a page. It reads only what the agent was already given, so it passes no policy.
+    pub(super) fn read(&self, turns: &[Turn], call: &ToolCall) -> Option<ToolOutput> {
+        let (step, offset) = self.wanted(call)?;
+        Some(match step.and_then(|step| self.text(turns, step)) {
+            None => ToolOutput::failure(
+                "there is no such result; use the `step` and `offset` from the note in a shortened result",
+            ),
+            Some(text) if offset >= text.len() => {
+                ToolOutput::failure(format!("the result ends at offset {}", text.len()))
+            }
+            Some(text) => {
+                let rest = &text[text.floor_char_boundary(offset)..];
+                ToolOutput::success(&rest[..rest.floor_char_boundary(PAGE_BYTES_MAX)])
+            }
+        })
+    }
+
+    /// Returns the part of each result that prompts show. `room` gives the bytes for one response's results under a lowered limit.
+    pub(super) fn pages(
+        &self,
+        order: &WorkOrder,
+        turns: &[Turn],
+        room: impl Fn(Option<u64>) -> usize,
+    ) -> Pages {
+        let own = &order.roles.own_tools().tools;
+        let mut pages = Pages::new();
+        let mut lowered = None;
+        for batch in turns.split(|turn| matches!(turn, Turn::Reply(_))) {
+            lowered = lowered_limit(batch).or(lowered);
+            let results = || {
+                batch.iter().filter_map(|turn| match turn {
+                    Turn::Tool { seq, call, output } => {
+                        let bytes_max = if own.contains_key(&call.tool) {
+                            PAGE_BYTES_MAX
+                        } else {
+                            usize::MAX
+                        };
+                        Some((*seq, call, output, output.text.len().min(bytes_max)))
+                    }
+                    _ => None,
+                })
+            };
+            let share = fair_share(results().map(|(.., bytes)| bytes), room(lowered)).max(PAGE_BYTES_MIN);
+            for (seq, call, output, bytes) in results() {
+                let continued = self.wanted(call).filter(|_| output.ok);
+                let continued =
+                    continued.and_then(|(step, offset)| Some((step?, self.text(turns, step?)?, offset)));
+                let (step, text, offset) = continued.unwrap_or((step_of(seq), &output.text, 0));
+                let start = text.floor_char_boundary(offset);
+                let page = Page {
+                    step,
+                    shown: start..start + output.text.floor_char_boundary(bytes.min(share)),
+                    total: text.len(),
+                };
+                pages.insert(seq, page);
+            }
+        }
+        pages
+    }
+
+    /// Returns the steps whose results the agent has not been shown completely.
+    pub(super) fn unread(&self, pages: &Pages) -> Vec<u64> {
+        let mut pages: Vec<&Page> = pages.values().collect();
+        pages.sort_by_key(|page| page.shown.start);
+        let mut progress = BTreeMap::from([(INPUT_STEP, (0, self.input.len()))]);
+        for page in pages {
+            let (read, _) = progress.entry(page.step).or_insert((0, page.total));
+            if page.shown.start <= *read {
+                *read = page.shown.end.max(*read);
+            }
+        }
+        let unread = progress.into_iter().filter(|(_, (read, total))| read < total);
+        unread.map(|(step, _)| step).collect()
+    }
+}
+
+/// The shown part of each result, by the `seq` of its step.
+pub(super) type Pages = BTreeMap<u32, Page>;
+
+/// A part of a step's result.
+#[derive(Debug)]
+pub(super) struct Page {
+    pub(super) step: u64,
+    pub(super) shown: Range<usize>,
+    /// The length of the whole result.
+    pub(super) total: usize,
+}
+
+/// Returns the limit that a provider's latest rejection has led to.
+pub(super) fn lowered_limit(turns: &[Turn]) -> Option<u64> {
+    turns.iter().rev().find_map(|turn| match turn {
+        Turn::TooLong(limit) => Some(*limit),
+        _ => None,
+    })
+}
+
+/// Models and transcripts count steps from 1.
+fn step_of(seq: u32) -> u64 {
+    u64::from(seq) + 1
+}

@@ -1,0 +1,39 @@
+//! Tool results and rejections as the first version of the prompts has them, so that the forks of its jobs repeat their requests.
+
+use anthill_bundle::roles::Roles;
+use anthill_contracts::job::artifact::Violation;
+use anthill_contracts::ports::tool::ToolOutput;
+
+/// The sizes at which that version cuts the result of a bundle's tool that reads, and any result that the lead returns.
+const READ_BYTES_MAX: usize = 24 * 1024;
+pub(crate) const RETURNED_BYTES_MAX: usize = 16 * 1024;
+
+/// Converts the result of a tool that the executor has run.
+pub(crate) fn restore_output(roles: &Roles, tool: &str, is_for_model: bool, output: &mut ToolOutput) {
+    let text = &mut output.text;
+    if !output.ok {
+        *text = roles.worded(std::mem::take(text));
+    } else if !roles.own_tools().tools.contains_key(tool) {
+        // Only the marker at the end is the runtime's own text.
+        if let Some(start) = text.rfind("[cut: ") {
+            let marker = roles.worded(text.split_off(start));
+            text.push_str(&marker);
+        }
+    } else if is_for_model && text.len() > READ_BYTES_MAX {
+        let end = text.floor_char_boundary(READ_BYTES_MAX);
+        let marker = format!(
+            "\n[cut: {end} of {} bytes shown; ask for less to see all]\n",
+            text.len()
+        );
+        text.replace_range(end.., &marker);
+        output.truncated = true;
+    }
+}
+
+/// Returns violations in the words of a job's version.
+pub(crate) fn worded(roles: &Roles, mut violations: Vec<Violation>) -> Vec<Violation> {
+    for violation in &mut violations {
+        violation.detail = roles.worded(std::mem::take(&mut violation.detail));
+    }
+    violations
+}

@@ -1,0 +1,53 @@
+//! The version of the built-in prompts that a job runs on, and the warnings that its tasks can carry.
+
+use std::fmt;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A version of all text that the runtime shows to models, and of the rules by which it is assembled.
+///
+/// A job keeps its version when it is resumed or forked, because recorded calls are matched by their exact request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum PromptVersion {
+    /// The version of a journal that records none.
+    #[default]
+    V1,
+    /// Adds the answer's fields, paging, and checks for written tool calls and missing quotations.
+    V2,
+}
+
+impl PromptVersion {
+    /// The version of new jobs.
+    pub const CURRENT: Self = Self::V2;
+}
+
+/// A reason to doubt the result of a task that did not fail.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum TaskWarning {
+    /// The `quotes` check found no quotation to verify.
+    NoQuotation,
+    /// The model never saw a part of its input.
+    InputUnread,
+    /// The model answered without reading all pages of a tool's result.
+    ResultUnread,
+    /// Results or turns that the model had seen were left out of its later prompts.
+    ContextShortened,
+}
+
+impl fmt::Display for TaskWarning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::NoQuotation => "the answer has no quotation, so the `quotes` check verified nothing",
+            Self::InputUnread => {
+                "the model did not see all of its input; raise `work.context_tokens_max`, or use a model with a larger window"
+            }
+            Self::ResultUnread => "the model answered without reading a long tool result to its end",
+            Self::ContextShortened => "earlier results or turns were left out to fit the context limit",
+        })
+    }
+}

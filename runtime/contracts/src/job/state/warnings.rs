@@ -1,0 +1,54 @@
+//! The warnings of a job's tasks.
+
+use super::JobState;
+use crate::job::event::JobEvent;
+use crate::job::prompts::TaskWarning;
+use crate::job::trouble::Trouble;
+
+/// Maximum number of tasks that a warning names.
+const NAMED_MAX: usize = 3;
+
+impl JobState {
+    pub(super) fn apply_to_warnings(&mut self, event: &JobEvent) {
+        let discarded = match event {
+            JobEvent::TaskWarned { task_id, warning } => {
+                let position = self.tasks.open(*task_id);
+                self.tasks[position].is_truncated |= *warning != TaskWarning::ContextShortened;
+                self.warned.entry(*warning).or_default().insert(position);
+                return;
+            }
+            JobEvent::ArtifactReviewed { task_id, review } if !review.accepted() => task_id,
+            JobEvent::TaskReopened { task_id, .. } => task_id,
+            _ => return,
+        };
+        let position = self.tasks.open(*discarded);
+        self.warned.retain(|_, tasks| {
+            tasks.remove(&position);
+            !tasks.is_empty()
+        });
+    }
+
+    /// Returns each warning that a task has.
+    pub fn task_warnings(&self) -> impl Iterator<Item = TaskWarning> {
+        self.warned.keys().copied()
+    }
+
+    /// Returns one line for each of these warnings, with the first tasks that have it.
+    pub fn task_warning_lines(&self) -> impl Iterator<Item = String> {
+        self.warned.iter().map(|(warning, tasks)| {
+            let names = tasks.iter().take(NAMED_MAX).map(|position| {
+                let node = self.node_of(self.tasks.id_at(*position));
+                let node = node.map_or(super::PLANNING, |(_, node)| &node.id);
+                match &self.tasks[*position].item {
+                    Some(item) => format!("{} in `{node}`", Trouble::message(&item.label)),
+                    None => format!("`{node}`"),
+                }
+            });
+            let names = names.collect::<Vec<_>>().join(", ");
+            match tasks.len().saturating_sub(NAMED_MAX) {
+                0 => format!("{names}: {warning}"),
+                more => format!("{names} and {more} more: {warning}"),
+            }
+        })
+    }
+}

@@ -1,0 +1,58 @@
+//! Decides whether requests to a provider reuse connections.
+//!
+//! Some servers offer keep-alive and then close the connection after each streamed response. The next request is already on it and
+//! is lost, and a lost request is booked at its maximum.
+
+use std::sync::{Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+use reqwest::Client;
+
+use crate::config::ConfigError;
+
+/// How long a loss turns reuse off for a server with TLS, where a new connection is expensive and a loss is usually an accident.
+const TLS_PAUSE: Duration = Duration::from_mins(10);
+
+/// Builds a client that keeps at most this many idle connections.
+type Build = Box<dyn Fn(usize) -> Result<Client, ConfigError> + Send + Sync>;
+
+/// The HTTP clients of one provider.
+pub(super) struct Connections {
+    build: Build,
+    pooled: Client,
+    unpooled: OnceLock<Client>,
+    has_tls: bool,
+    /// The time until which no connection is reused.
+    paused_until: Mutex<Duration>,
+}
+
+impl Connections {
+    pub(super) fn new(build: Build, has_tls: bool) -> Result<Self, ConfigError> {
+        Ok(Self {
+            pooled: build(usize::MAX)?,
+            build,
+            unpooled: OnceLock::new(),
+            has_tls,
+            paused_until: Mutex::default(),
+        })
+    }
+
+    pub(super) fn client(&self, now: Duration) -> &Client {
+        if now >= *self.paused_until.lock().unwrap_or_else(PoisonError::into_inner) {
+            return &self.pooled;
+        }
+        // The same settings have built a client before.
+        self.unpooled
+            .get_or_init(|| (self.build)(0).unwrap_or_else(|_| self.pooled.clone()))
+    }
+
+    /// Gives each further request a new connection.
+    pub(super) fn stop_reuse(&self, now: Duration) {
+        let until = if self.has_tls {
+            now + TLS_PAUSE
+        } else {
+            Duration::MAX
+        };
+        *self.paused_until.lock().unwrap_or_else(PoisonError::into_inner) = until;
+    }
+}

@@ -1,0 +1,61 @@
+//! Chooses the version of a new job's prompts, and fits its chunks to its models' context windows.
+
+use std::sync::Arc;
+
+use anthill_actors::prompts::prompt_tokens_max;
+use anthill_bundle::roles::Roles;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::job::event::PROMPTS_FORMAT;
+use anthill_contracts::job::prompts::PromptVersion;
+use anthill_contracts::job::provenance::Provenance;
+use anthill_contracts::job::spec::JobSpec;
+use futures::future::BoxFuture;
+
+use super::Node;
+
+/// Returns whether every node of the cluster reads a format.
+pub(super) type FormatCheck = Box<dyn Fn(u8) -> BoxFuture<'static, Result<bool, UserError>> + Send + Sync>;
+
+/// The smallest size to which a window lowers chunks.
+const CHUNK_BYTES_MIN: u64 = 2048;
+
+impl Node {
+    /// Keeps new jobs on the prompts that older nodes have until the cluster's upgrade is finalized.
+    pub fn follow_format(&self, check: FormatCheck) {
+        self.format_check.get_or_init(|| check);
+    }
+
+    pub(super) async fn prompt_version(&self, provenance: &Provenance) -> Result<PromptVersion, UserError> {
+        if let Some(fork) = provenance.fork {
+            let first = self.arguments.store.frames(fork.parent, 1, 1).await?;
+            return Ok(first
+                .first()
+                .map_or(PromptVersion::V1, |frame| PromptVersion::in_events(&frame.events)));
+        }
+        Ok(match self.format_check.get() {
+            Some(check) if !check(PROMPTS_FORMAT).await? => PromptVersion::V1,
+            _ => PromptVersion::CURRENT,
+        })
+    }
+
+    /// Returns the largest prompt that fits the known window of each model that a job's roles may use.
+    pub fn prompt_tokens_max(&self, spec: &JobSpec, roles: &Roles) -> Option<u32> {
+        let models = spec.models(roles.bundle().roles.values()).into_iter();
+        let limits = models.filter_map(|model| {
+            prompt_tokens_max(&*self.arguments.models, model, spec.work.answer_tokens_max)
+        });
+        limits.min()
+    }
+
+    /// Splits documents into smaller chunks for a small window, which would otherwise leave passages unread.
+    pub(super) fn with_fitting_chunks(&self, mut spec: Arc<JobSpec>, roles: &Roles) -> Arc<JobSpec> {
+        // Five eighths of a prompt, at four bytes for a token.
+        let bytes = self
+            .prompt_tokens_max(&spec, roles)
+            .map(|tokens| (u64::from(tokens) * 5 / 2).max(CHUNK_BYTES_MIN));
+        if let Some(bytes) = bytes.filter(|bytes| *bytes < spec.work.chunk_bytes && !spec.inputs.is_empty()) {
+            Arc::make_mut(&mut spec).work.chunk_bytes = bytes;
+        }
+        spec
+    }
+}

@@ -1,0 +1,114 @@
+//! A chat keeps what fits, and survives the messages that its provider rejects.
+
+use anthill_kit::cli::Workplace;
+use anthill_kit::model_server::{ModelServer, ToolAsk};
+use anthill_kit::reading_model::Act;
+use serde_json::json;
+
+use super::{Project, report};
+
+fn chat(act: impl Fn(&anthill_kit::reading_model::Reading<'_>) -> Act + Send + Sync + 'static) -> Project {
+    let project = Project::new(act);
+    project.role("host", "tools: []", "You chat.");
+    project
+}
+
+#[test]
+fn a_filtered_message_leaves_the_history_and_the_other_turns_stay() {
+    let project = chat(|read| {
+        if read.has("FLAGGED") {
+            Act::Reject("content_filter")
+        } else {
+            read.list_keys()
+        }
+    });
+    project.chat("b", "I am KEY-ada.").ok();
+    for _ in 0..2 {
+        assert!(
+            project
+                .chat("b", "FLAGGED words.")
+                .stderr()
+                .contains("content filter")
+        );
+    }
+    assert_eq!(project.chat("b", "Who am I?").ok().trim(), "Found: KEY-ada");
+}
+
+#[test]
+fn a_chat_recovers_if_the_filter_rejects_an_earlier_reply() {
+    let project = chat(|read| match read.last_line().as_str() {
+        _ if read.has("FLAGGED") => Act::Reject("content_filter"),
+        "Swear." => Act::say("FLAGGED"),
+        _ => read.list_keys(),
+    });
+    project.chat("b", "I am KEY-ada.\nSwear.\nOne.\nTwo.\nThree.");
+    assert_eq!(project.chat("b", "Who am I?").ok().trim(), "Found: KEY-ada");
+}
+
+#[test]
+fn every_message_gets_a_reply_in_a_small_window_and_summaries_keep_the_first() {
+    for is_known in [false, true] {
+        let project = chat(|read| match () {
+            () if read.tokens() > 4096 => Act::Reject("context_length_exceeded"),
+            () if read.has("You chat.") && read.last_line() == "Go on." => Act::Say("Details. ".repeat(450)),
+            () => read.list_keys(),
+        });
+        if is_known {
+            project.set_window(4096);
+        }
+        let printed = project
+            .chat("b", &format!("I am KEY-ada.\n{}Who am I?", "Go on.\n".repeat(10)))
+            .ok();
+        assert_eq!(
+            printed
+                .lines()
+                .filter(|line| line.starts_with("Details."))
+                .count(),
+            10
+        );
+        assert_eq!(printed.lines().last(), Some("Found: KEY-ada"));
+        let rejected = project
+            .pages()
+            .iter()
+            .filter(|page| page.len() / 4 > 4096)
+            .count();
+        assert_eq!(rejected, usize::from(!is_known));
+    }
+}
+
+#[test]
+fn the_next_turn_has_a_tools_result_whole_or_is_told_what_is_missing() {
+    for (bytes, expected) in [(10_000, "KEY-orderz"), (20_000, "more bytes omitted]")] {
+        let project = chat(|read| match read.last_line().as_str() {
+            "List." if !read.has("KEY-") => Act::Call(vec![("orders", json!({}))]),
+            _ => Act::say("Done."),
+        });
+        project.role("host", "tools: [orders]", "You chat.");
+        project.tool("orders", &report("order", bytes));
+        project.chat("b", "List.\nAnd the last one?").ok();
+        assert!(project.pages()[2].contains(expected), "{bytes}");
+    }
+}
+
+#[test]
+fn a_reply_comes_with_its_jobs_warnings() {
+    let project = Project {
+        model: ModelServer::start(|call| match call.tool_outcomes().len() {
+            0 => call.asks(&[ToolAsk {
+                id: "1",
+                name: "orders",
+                args: "{}",
+            }]),
+            _ => call.says("Done."),
+        }),
+        place: Workplace::default(),
+    };
+    project.configure("");
+    project.role("host", "tools: [orders]", "You chat.");
+    project.tool("orders", &report("order", 40_000));
+    let stderr = project.chat("b", "List.").stderr();
+    assert!(
+        stderr.contains("[warning: ") && stderr.contains("without reading"),
+        "{stderr}"
+    );
+}
