@@ -22,6 +22,11 @@ use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::identity::caller_id;
 use serde::{Deserialize, Serialize};
 
+mod filter;
+
+use filter::FilterState;
+pub use filter::hides_turns;
+
 const MAILBOX_MAX: usize = 32;
 /// The longest chain of messages between agents.
 const HOPS_MAX: u32 = 8;
@@ -29,12 +34,8 @@ const HOPS_MAX: u32 = 8;
 const TURNS_MAX: usize = 50;
 /// The latest turns, which a summary leaves as they are unless they are long.
 const TURNS_KEPT: usize = 2;
-/// The lowest limit that a rejected prompt leads to. The cause may have been a long result, and not the history.
+/// A history of fewer tokens is not taken for the cause of a rejected turn, which may have had a long result.
 const CONTEXT_TOKENS_MIN: usize = 2048;
-/// What later prompts have in place of a message that was filtered.
-const WITHDRAWN: &str = "[A message was removed here, because the model's provider rejected it.]";
-/// The start of the reply of a turn that wrote none.
-const NO_REPLY: &str = "[No reply";
 
 /// On whose behalf a turn runs.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -72,7 +73,7 @@ pub enum Attachment {
 pub struct ModelFeedback {
     /// Whether a content filter or the model rejected the turn.
     pub is_filtered: bool,
-    /// Whether the provider rejected one of its prompts as too long.
+    /// Whether the provider rejected one of its prompts as too long, or a summary's prompt left out a turn.
     pub was_too_long: bool,
     /// The largest prompt that the model's known window can take, if that is below the job's limit.
     pub window_tokens: Option<u32>,
@@ -152,6 +153,9 @@ pub struct Conversation {
     /// The context limit that its model has turned out to have, if that is below the job's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     context_tokens: Option<usize>,
+    /// What it knows about the rejections of a content filter.
+    #[serde(default, skip_serializing_if = "FilterState::is_clear")]
+    filter: FilterState,
 }
 
 impl Conversation {
@@ -441,6 +445,7 @@ impl Conversation {
             ..self.context.clone()
         };
         let mut spec = JobSpec::clone(&settings.job);
+        self.filter.apply(&mut context, to.is_some());
         if to.is_none() {
             let older = context.history.len().saturating_sub(TURNS_KEPT);
             if !exceeds(&context.history[older..], self.context_limit(&spec), 2) {
@@ -477,14 +482,21 @@ impl Conversation {
         })
     }
 
-    fn learn_context_limit(&mut self, turn: &Turn, feedback: ModelFeedback) {
-        let rejected = turn.spec.conversation.as_ref().filter(|_| feedback.was_too_long);
-        let rejected = rejected.map(|context| (bytes_of(&context.history) / 4).max(CONTEXT_TOKENS_MIN));
-        let window = feedback.window_tokens.map(|tokens| tokens as usize);
-        self.context_tokens = [self.context_tokens, rejected, window]
-            .into_iter()
-            .flatten()
-            .min();
+    fn lower_context_limit(&mut self, tokens: Option<usize>) {
+        self.context_tokens = self.context_tokens.into_iter().chain(tokens).min();
+    }
+
+    fn end_summary(&mut self, turns: &[PastTurn], end: TurnEnd, was_too_long: bool) {
+        if was_too_long && turns.len() > 1 {
+            // It has not read all of these turns, so a summary of fewer takes its place.
+            self.lower_context_limit(Some(bytes_of(turns) / 4));
+            self.has_tried_summary = false;
+        } else if end.status == JobStatus::Succeeded {
+            self.context.history.drain(..turns.len());
+            self.context.omitted += u64::from(was_too_long);
+            self.context.summary = end.text;
+            self.has_tried_summary = self.context_tokens.is_none();
+        }
     }
 
     fn end(&mut self, end: TurnEnd, attachment: Attachment) {
@@ -506,23 +518,24 @@ impl Conversation {
             Attachment::Outcome(reminders, feedback) => (Some(reminders), feedback),
             _ => (None, ModelFeedback::default()),
         };
-        self.learn_context_limit(&turn, feedback);
-        let context = &mut self.context;
+        self.lower_context_limit(feedback.window_tokens.map(|tokens| tokens as usize));
         self.spent = self.spent.plus(end.spent);
         self.has_tried_summary = turn.to.is_none();
+        let shown = turn
+            .spec
+            .conversation
+            .as_ref()
+            .map_or(&[][..], |context| &context.history);
         if turn.to.is_none() {
-            if let Some(summarized) = turn
-                .spec
-                .conversation
-                .as_ref()
-                .filter(|_| end.status == JobStatus::Succeeded)
-            {
-                context.history.drain(..summarized.history.len());
-                context.summary = end.text;
-                self.has_tried_summary = self.context_tokens.is_none();
-            }
-            return;
+            return self.end_summary(shown, end, feedback.was_too_long);
         }
+        // If it failed even with less history, the cause was its own message.
+        if feedback.was_too_long && end.status == JobStatus::Succeeded {
+            self.lower_context_limit(
+                Some(bytes_of(shown) / 4).filter(|tokens| *tokens >= CONTEXT_TOKENS_MIN),
+            );
+        }
+        let context = &mut self.context;
         if let Some(reminders) = reminders {
             self.reminder_senders
                 .retain(|name, _| reminders.contains_key(name));
@@ -562,9 +575,7 @@ impl Conversation {
             calls: end.calls,
             reply: [end.preface, end.text, remark].concat(),
         });
-        if feedback.is_filtered {
-            withdraw(&mut context.history);
-        }
+        self.filter.record(context, end.status, feedback.is_filtered);
         // This is reached without a model for summaries, or if they keep failing.
         let limit = turn.spec.work.context_tokens_max as usize;
         while exceeds(&context.history[..context.history.len() - 1], limit, 12) {
@@ -578,41 +589,9 @@ impl Conversation {
 fn remark_on(end: &TurnEnd) -> String {
     let status = serde_json::json!(end.status);
     match end.status {
-        _ if end.text.trim().is_empty() => format!("{NO_REPLY}: the turn's status is {status}]"),
+        _ if end.text.trim().is_empty() => format!("[No reply: the turn's status is {status}]"),
         JobStatus::Succeeded => String::new(),
         _ => format!(" [Cut off: the turn's status is {status}]"),
-    }
-}
-
-/// Removes the text of the last turn, which was filtered, and of the unanswered ones before it, so that later prompts pass the filter.
-///
-/// Its calls stay, so that the agent repeats no write. If the filter keeps rejecting turns, the cause lies further back: then their
-/// arguments go too, and after that one answered turn each time.
-fn withdraw(history: &mut [PastTurn]) {
-    let Some((last, earlier)) = history.split_last_mut() else {
-        return;
-    };
-    let withdrawn = earlier
-        .iter()
-        .rev()
-        .take_while(|turn| turn.message == WITHDRAWN)
-        .count();
-    let unanswered = earlier
-        .iter()
-        .rev()
-        .take_while(|turn| turn.reply.starts_with(NO_REPLY))
-        .count();
-    let count = unanswered + usize::from(withdrawn >= 2);
-    for turn in earlier.iter_mut().rev().take(count).chain([last]) {
-        let was_withdrawn = turn.message == WITHDRAWN;
-        WITHDRAWN.clone_into(&mut turn.message);
-        turn.reply = format!("{NO_REPLY}]");
-        for call in &mut turn.calls {
-            call.result.clear();
-            if was_withdrawn {
-                call.arguments.clear();
-            }
-        }
     }
 }
 

@@ -51,7 +51,9 @@ const PROBLEM: &str = "the tool call was written as text, so nothing ran: ";
 
 /// Returns the violation of a reply that is a call of one of these tools.
 pub(crate) fn violation(text: &str, tools: &[String], contract: Option<&Contract>) -> Option<Violation> {
-    let tool = find(text, tools)?;
+    let value = || super::parse_answer(text, contract.filter(|_| !tools.is_empty())?).ok();
+    // Whatever prose surrounds it, a call must not become the JSON output.
+    let tool = find(text, tools).or_else(|| called_by(&value()?, tools))?;
     // A role may be meant to answer in the shape of a call.
     let is_answer = contract.is_some_and(|contract| {
         NAME_KEYS
@@ -65,9 +67,14 @@ pub(crate) fn violation(text: &str, tools: &[String], contract: Option<&Contract
     })
 }
 
+/// Returns the tool of the written call that a violation reports, if it reports one.
+pub(crate) fn tool_of(violation: &Violation) -> Option<&str> {
+    violation.detail.strip_prefix(PROBLEM)?.split('`').nth(1)
+}
+
 /// Returns the failure of a task whose model keeps writing out its calls, if that is what this violation reports.
 pub(crate) fn failure(violation: &Violation) -> Option<AgentFailure> {
-    let tool = violation.detail.strip_prefix(PROBLEM)?.split('`').nth(1)?;
+    let tool = tool_of(violation)?;
     Some(AgentFailure {
         reason: ReasonCode::ContractViolation,
         detail: format!(
@@ -134,7 +141,11 @@ fn call_at<'a>(text: &str, tools: &'a [String], starts_line: impl Fn() -> bool) 
             .is_some_and(|rest| rest.trim_start().starts_with(['(', '{']))
     };
     if let Some(tool) = tools.iter().find(is_called).filter(|_| starts_line()) {
-        let line = text.lines().next().unwrap_or_default();
+        let mut line = text.lines().next().unwrap_or_default();
+        if line.trim_end().ends_with(['(', '{']) {
+            let end = ["\n)", "\n}"].iter().find_map(|end| text.find(end));
+            line = end.map_or(line, |end| &text[..end + 2]);
+        }
         if line.trim_end_matches([']', ' ', '`']).ends_with([')', '}']) {
             return (Some(tool), line.len());
         }

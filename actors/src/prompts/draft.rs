@@ -3,7 +3,9 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
+use anthill_bundle::checks::QUOTES;
 use anthill_bundle::roles::NotReady;
+use anthill_contracts::job::bundle::{CheckSpec, RoleInput};
 use anthill_contracts::job::document::Passage;
 use anthill_contracts::ports::model::{Message, ModelRequest, ModelSettings, RequestHints, usual_tokens};
 use anthill_contracts::ports::native::{Piece, Ranking};
@@ -26,6 +28,10 @@ const PIECE_BYTES_MIN: usize = 64;
 
 /// A tool's result of fewer bytes than this saves nothing when a marker takes its place.
 const RESULT_BYTES_MIN: usize = 256;
+
+/// Without this note, a small model answers from memory and invents its sources.
+const UNSEEN_DOCUMENTS: &str =
+    "\n\nThe documents are not in this message. Call your tools to find and read them before you answer.";
 
 /// The parts that all requests of an agent start with.
 #[derive(Debug)]
@@ -92,8 +98,18 @@ pub(super) fn first_turn(
     let words = context! { ..Value::from(Serde(&order.material.words)), ..common };
     match row {
         Some(_) => order.roles.row(&order.role, words),
+        None if must_find_quotations(order) => Ok(order.roles.user(&order.role, words)? + UNSEEN_DOCUMENTS),
         None => order.roles.user(&order.role, words),
     }
+}
+
+fn must_find_quotations(order: &WorkOrder) -> bool {
+    let role = &order.role.spec;
+    let is_quotes = |check: &CheckSpec| matches!(check, CheckSpec::Native(name) if name == QUOTES);
+    role.input == RoleInput::Inputs
+        && role.checks.iter().any(is_quotes)
+        && !order.callable_tools().is_empty()
+        && !order.roles.is_v1()
 }
 
 /// A request under construction.
@@ -244,9 +260,11 @@ impl<'a> Draft<'a> {
         body::of(&rests.collect::<Vec<_>>(), material.ranking)
     }
 
-    /// Whether it lacks a result or a turn of a chat.
+    /// Whether it lacks a result, a turn of a chat, or input that the first request had.
     pub(super) fn is_shortened(&self) -> bool {
+        let never_shown = self.opening.pager.as_ref().map_or(0, |pager| pager.input.len());
         self.later.iter().any(|drafted| drafted.left_out)
+            || self.folded > 0 && self.omitted_input().len() > never_shown
             || self.history.as_ref().is_some_and(|history| history.skipped > 0)
     }
 
@@ -376,13 +394,17 @@ impl<'a> Draft<'a> {
         };
         if !order.roles.is_v1() && !order.material.pieces.is_empty() {
             shorter += "\n\n[Part of the input did not fit here.";
-            if let Some(pager) = self
-                .opening
-                .pager
-                .as_ref()
-                .filter(|pager| !pager.input.is_empty())
-            {
-                shorter.extend([" To read it, ", &pager.call(INPUT_STEP, 0), "."]);
+            if let Some(pager) = &self.opening.pager {
+                if !pager.input.is_empty() {
+                    shorter.extend([" To read it, ", &pager.call(INPUT_STEP, 0), "."]);
+                }
+                if self.folded > 0 {
+                    shorter.extend([
+                        "\nTo see all of the input again, ",
+                        &pager.call(INPUT_STEP, pager.input.len()),
+                        ".",
+                    ]);
+                }
             }
             shorter += "]";
         }

@@ -16,7 +16,7 @@ use anthill_contracts::ports::tool::{EffectClass, ToolCall, ToolOutput, ToolSpec
 use anthill_text::share::fair_share;
 use serde_json::json;
 
-use super::WorkOrder;
+use super::{WorkOrder, body};
 use crate::step_loop::{POST_ARTIFACT, Turn};
 
 /// Maximum bytes of a page. A subtask's report is not limited by it, because it was written for its reader.
@@ -42,6 +42,8 @@ pub(super) struct Pager {
     is_listed: bool,
     /// The input that the first message has no room for.
     pub(super) input: String,
+    /// All of the input, which a long tool loop may leave out later. Its offsets continue after those of `input`.
+    whole_input: String,
 }
 
 impl Pager {
@@ -79,6 +81,7 @@ impl Pager {
             name,
             is_listed,
             input: String::new(),
+            whole_input: body::of(&order.material.pieces, order.material.ranking),
         }
     }
 
@@ -103,28 +106,30 @@ impl Pager {
         (call.tool == self.name && !is_for_lead).then(|| (number("step"), offset))
     }
 
-    fn text<'a>(&'a self, turns: &'a [Turn], step: u64) -> Option<&'a str> {
-        if step == INPUT_STEP {
-            return Some(self.input.as_str()).filter(|input| !input.is_empty());
+    /// Returns the text that has an offset of a step, and the offset at which that text starts.
+    fn text<'a>(&'a self, turns: &'a [Turn], step: u64, offset: usize) -> Option<(&'a str, usize)> {
+        match step {
+            INPUT_STEP if offset < self.input.len() => Some((&self.input, 0)),
+            INPUT_STEP => (!self.whole_input.is_empty()).then_some((&self.whole_input, self.input.len())),
+            _ => turns.iter().find_map(|turn| match turn {
+                Turn::Tool { seq, output, .. } if step_of(*seq) == step => Some((output.text.as_str(), 0)),
+                _ => None,
+            }),
         }
-        turns.iter().find_map(|turn| match turn {
-            Turn::Tool { seq, output, .. } if step_of(*seq) == step => Some(output.text.as_str()),
-            _ => None,
-        })
     }
 
     /// Answers a call for a page. It reads only what the agent was already given, so it passes no policy.
     pub(super) fn read(&self, turns: &[Turn], call: &ToolCall) -> Option<ToolOutput> {
         let (step, offset) = self.wanted(call)?;
-        Some(match step.and_then(|step| self.text(turns, step)) {
+        Some(match step.and_then(|step| self.text(turns, step, offset)) {
             None => ToolOutput::failure(
                 "there is no such result; use the `step` and `offset` from the note in a shortened result",
             ),
-            Some(text) if offset >= text.len() => {
-                ToolOutput::failure(format!("the result ends at offset {}", text.len()))
+            Some((text, base)) if offset - base >= text.len() => {
+                ToolOutput::failure(format!("the result ends at offset {}", base + text.len()))
             }
-            Some(text) => {
-                let rest = &text[text.floor_char_boundary(offset)..];
+            Some((text, base)) => {
+                let rest = &text[text.floor_char_boundary(offset - base)..];
                 ToolOutput::success(&rest[..rest.floor_char_boundary(PAGE_BYTES_MAX)])
             }
         })
@@ -158,14 +163,14 @@ impl Pager {
             let share = fair_share(results().map(|(.., bytes)| bytes), room(lowered)).max(PAGE_BYTES_MIN);
             for (seq, call, output, bytes) in results() {
                 let continued = self.wanted(call).filter(|_| output.ok);
-                let continued =
-                    continued.and_then(|(step, offset)| Some((step?, self.text(turns, step?)?, offset)));
-                let (step, text, offset) = continued.unwrap_or((step_of(seq), &output.text, 0));
-                let start = text.floor_char_boundary(offset);
+                let continued = continued
+                    .and_then(|(step, offset)| Some((step?, self.text(turns, step?, offset)?, offset)));
+                let (step, (text, base), offset) = continued.unwrap_or((step_of(seq), (&output.text, 0), 0));
+                let start = base + text.floor_char_boundary(offset - base);
                 let page = Page {
                     step,
                     shown: start..start + output.text.floor_char_boundary(bytes.min(share)),
-                    total: text.len(),
+                    total: base + text.len(),
                 };
                 pages.insert(seq, page);
             }

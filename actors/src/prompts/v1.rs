@@ -11,9 +11,15 @@ pub(crate) const RETURNED_BYTES_MAX: usize = 16 * 1024;
 /// Converts the result of a tool that the executor has run.
 pub(crate) fn restore_output(roles: &Roles, tool: &str, is_for_model: bool, output: &mut ToolOutput) {
     let text = &mut output.text;
+    let is_own = roles.own_tools().tools.contains_key(tool);
     if !output.ok {
-        *text = roles.worded(std::mem::take(text));
-    } else if !roles.own_tools().tools.contains_key(tool) {
+        // What follows the first colon in the failure of a bundle's tool is that tool's own text.
+        let end = text
+            .find(": ")
+            .filter(|_| is_own)
+            .map_or(text.len(), |colon| colon + 2);
+        text.replace_range(..end, &roles.worded(&text[..end]));
+    } else if !is_own {
         // Only the marker at the end is the runtime's own text.
         if let Some(start) = text.rfind("[cut: ") {
             let marker = roles.worded(text.split_off(start));

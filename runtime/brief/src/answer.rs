@@ -6,29 +6,29 @@ use serde::{Deserialize, Serialize};
 /// What a model answers to a request to read or to answer with tools.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct FindingsAnswer {
-    /// The claims, best first; empty where nothing answers the question.
+    /// The claims, best first; empty if nothing answers the question.
     pub claims: Vec<ClaimAnswer>,
 }
 
-/// One claim of a model.
+/// A claim.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClaimAnswer {
     /// The claim, one sentence.
     pub text: String,
-    /// Quotations, word for word from a document, that carry the claim.
+    /// Verbatim quotations that support the claim.
     pub quotes: Vec<QuoteAnswer>,
-    /// How much it answers the question, 0 to 1000.
+    /// Its relevance to the question, from 0 to 1000.
     #[serde(default)]
     pub relevance_milli: u32,
 }
 
-/// One quotation of a model.
+/// A quotation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct QuoteAnswer {
-    /// Path of the document; may be left empty where only one document was given.
+    /// The document's path; may be empty if there is only one document.
     #[serde(default)]
     pub path: String,
-    /// The words, exactly as they stand there.
+    /// The exact text.
     pub quote: String,
     /// First byte in the file, where known. No model can know it, and one that a schema asks for it makes it up.
     #[serde(default)]
@@ -47,7 +47,7 @@ pub struct OutlineAnswer {
     pub sections: Vec<OutlineSection>,
 }
 
-/// One section of an outline.
+/// A section.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OutlineSection {
     /// Its title.
@@ -56,11 +56,11 @@ pub struct OutlineSection {
     pub claims: Vec<OutlineClaim>,
 }
 
-/// One claim of an outline.
+/// A claim.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OutlineClaim {
     /// The sentence.
     pub text: String,
-    /// Numbers of the findings that carry it, from 1.
+    /// Numbers of the findings that support it.
     pub findings: Vec<u32>,
 }

@@ -17,13 +17,14 @@ pub const ANSWERS: &str = "answers";
 /// Most violations that are told at once.
 const VIOLATIONS_MAX: usize = 20;
 
-/// The phrases by which an answer says that the documents have none.
-const ADMISSIONS: [&str; 5] = [
+/// The starts of an answer which says that the documents have none.
+const ADMISSIONS: [&str; 6] = [
     "not found",
-    "not find",
-    "documents do not",
-    "document does not",
     "no answer",
+    "i could not find",
+    "i did not find",
+    "the documents do not",
+    "the document does not",
 ];
 
 /// Holds every quotation of the work to its document: each object with a text `quote`, and the path of the document in
@@ -93,15 +94,17 @@ impl Check for Answers {
 /// Rejects an answer without quotations that follows one whose quotations were wrong, unless it claims nothing.
 pub fn reject_dropped_evidence(body: &[u8]) -> Option<Verdict> {
     let body: Value = serde_json::from_slice(body).unwrap_or_default();
-    let fields = || body.as_object().into_iter().flat_map(Map::values);
     let is_empty =
         |value: &Value| [Value::Null, "".into(), false.into(), Value::Array(Vec::new())].contains(value);
-    let admits = |text: &str| {
-        ADMISSIONS
-            .iter()
-            .any(|phrase| text.to_lowercase().contains(phrase))
+    let admits = |value: &Value| {
+        let text = value.as_str().unwrap_or_default().trim_start().to_lowercase();
+        ADMISSIONS.iter().any(|phrase| text.starts_with(phrase))
     };
-    let claims_nothing = fields().all(is_empty) || fields().filter_map(Value::as_str).any(admits);
+    let values = match &body {
+        Value::Object(fields) => fields.values().collect(),
+        other => vec![other],
+    };
+    let claims_nothing = values.iter().copied().all(is_empty) || values.iter().copied().any(admits);
     let detail = "the answer has no quotation: support it with text copied exactly from a document. If the documents do not \
                   support an answer, answer \"Not found\" instead";
     (!claims_nothing).then(|| rejected(ReasonCode::QuoteNotFound, detail.to_owned()))
@@ -112,7 +115,15 @@ fn gather<'a>(value: &'a Value, at: &str, found: &mut Vec<Quoted<'a>>) {
     match value {
         Value::Object(fields) => {
             let text = |fields: &'a Map<String, Value>, name: &str| fields.get(name).and_then(Value::as_str);
-            if let Some(quote) = text(fields, "quote") {
+            let list = fields
+                .get("quote")
+                .and_then(Value::as_array)
+                .into_iter()
+                .flatten();
+            for quote in text(fields, "quote")
+                .into_iter()
+                .chain(list.filter_map(Value::as_str))
+            {
                 found.push(Quoted {
                     at: format!("{at}/quote"),
                     path: text(fields, "path"),
@@ -149,11 +160,11 @@ fn flaw(
     match sources.locate(path, quoted.quote) {
         Ok(Some(_)) => Ok(None),
         Ok(None) => Ok(Some(format!(
-            "the quotation must be copied exactly, and was not found in `{path}`"
+            "the quotation must be 8 to 2000 characters copied exactly, and was not found in `{path}`"
         ))),
         Err(SourceError::Changed { path }) => Err(NativeError::Changed(vec![path])),
         Err(error @ SourceError::DescriptorsExhausted { .. }) => Err(NativeError::Failure((&error).into())),
-        Err(error) => Ok(Some(error.to_string())),
+        Err(error) => Ok(Some(format!("{error}; cite only documents that you have read"))),
     }
 }
 

@@ -1051,7 +1051,7 @@ pub struct DoctorArguments {
     /// File or directory to scan, listing which files would be read or skipped; can be repeated
     #[arg(long = "input", value_name = "PATH")]
     pub inputs: Vec<PathBuf>,
-    /// Send this model one tiny, billed request with a tool and a schema, and report what works
+    /// Send this model up to two tiny, billed requests with a tool and a schema, and report what works
     #[arg(long, value_name = "PROVIDER/NAME")]
     pub model: Option<ModelName>,
     /// Check this database for use by a cluster; defaults to `ANTHILL_STORE`

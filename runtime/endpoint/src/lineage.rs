@@ -1,7 +1,7 @@
 //! The names by which a request finds the response that it continues, so that a conversation keeps its lessons.
 //!
 //! Chat Completions and Messages have no conversation id. A response is recognized by the signature of its reasoning, by a tool call,
-//! or else by its text, together with the conversation's first prompt.
+//! or else by its text, together with the conversation's end user and first prompt.
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::ports::model::{ModelReply, RawRequest};
@@ -12,7 +12,14 @@ use crate::request::{prompts, text_of};
 
 fn name(request: &RawRequest, mark: &[u8]) -> Digest {
     let opening = prompts(request).next().unwrap_or_default();
-    Digest::of_parts([b"lessons".as_slice(), opening.as_bytes(), mark])
+    let labels = Object::of(&request.delivery.labels);
+    let user = [
+        labels.text("user"),
+        labels.text("safety_identifier"),
+        labels.object("metadata").text("user_id"),
+    ]
+    .concat();
+    Digest::of_parts([b"lessons".as_slice(), user.as_bytes(), opening.as_bytes(), mark])
 }
 
 /// Clients join and trim the parts of a text in different ways.

@@ -54,6 +54,7 @@ use std::sync::{Arc, Mutex};
 use affinity::Affinity;
 use alike::Alike;
 use anthill_contracts::id::ModelName;
+use anthill_contracts::job::wait::EXPAND;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::model::{
     DeltaSink, ModelApi, ModelError, ModelReply, ModelRequest, Price, Provider, RawReply, RequestTurns,
@@ -264,7 +265,17 @@ impl Provider for Remote {
             if self.config.prompt_caching && (has_cache || self.config.kind == ProviderKind::Anthropic) {
                 deltas = self.warm_ups.wait(&request, self.clock.mono(), deltas).await;
             }
-            let mut reply = Tries::new(self, &request, &facts, &*turns).run(&deltas).await?;
+            let mut reply = match Tries::new(self, &request, &facts, &*turns).run(&deltas).await {
+                // A role without tools gets `expand` for long input. It still runs on a server that takes none, with a warning.
+                Err(ModelError::Refused { detail, .. })
+                    if detail.contains("tool")
+                        && matches!(&request.tools[..], [tool] if tool.name == EXPAND) =>
+                {
+                    Arc::make_mut(&mut request).tools.clear();
+                    Tries::new(self, &request, &facts, &*turns).run(&deltas).await?
+                }
+                reply => reply?,
+            };
             reply.answer_tokens_max = reply.answer_tokens_max.filter(|sent| *sent < wanted);
             Ok(reply)
         }

@@ -311,6 +311,9 @@ fn a_conversation_keeps_its_lessons_and_its_receipt_also_after_a_restart() {
         let (receipt, system) = respond(&served, path, &body(&turns));
         teach(&served, &format!("Name the order of refund {number}."));
         served = served.again();
+        let mut of_another_user = body(&turns);
+        of_another_user["metadata"] = json!({ "user_id": "bob" });
+        respond(&served, path, &of_another_user);
         let mut ids = vec![receipt.clone()];
         for _ in 0..2 {
             turns.extend([

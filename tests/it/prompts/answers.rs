@@ -121,10 +121,12 @@ fn quoting(answers: Vec<Value>) -> Project {
 fn an_answer_without_a_quotation_is_flagged_and_cannot_replace_a_rejected_one() {
     let quoted = |quote| json!({ "answer": "So.", "evidence": [{ "path": "ants.md", "quote": quote }] });
     let invented = quoted("Ants use satellites.");
-    let bare = json!({ "answer": "Satellites.", "evidence": [] });
+    let bare = json!({ "answer": "Satellites, which are not found in bees.", "evidence": [] });
+    let listed = json!({ "evidence": [{ "path": "ants.md", "quote": ["Ants use satellites."] }] });
     let honest = json!({ "answer": "Not found.", "evidence": [] });
     for (answers, succeeds, is_flagged) in [
         (vec![bare.clone()], true, true),
+        (vec![listed], false, false),
         (vec![invented.clone(), bare.clone()], false, false),
         (vec![invented.clone(), bare.clone(), honest], true, true),
         (
@@ -205,4 +207,23 @@ fn a_delegation_must_name_its_role_if_there_is_a_choice() {
     project.run(&[]).ok();
     assert_eq!(project.result().trim(), "Found: KEY-lawyer");
     assert!(project.pages()[0].contains(r#""enum":["writer","lawyer"]"#));
+}
+
+#[test]
+fn a_call_is_required_after_a_written_one() {
+    let project = Project::new(|read| match () {
+        () if read.has("KEY-stock") => read.list_keys(),
+        () if read.has("written as text") => Act::Call(vec![("stock", json!({}))]),
+        () => Act::say("stock {\n}"),
+    });
+    project.role("clerk", "tools: [stock]\nanthill: {input: none}", "Look.");
+    project.tool("stock", "KEY-stock");
+    project.run(&[]).ok();
+    let choices: Vec<Value> = project
+        .model
+        .calls()
+        .iter()
+        .map(|call| call.body()["tool_choice"].clone())
+        .collect();
+    assert_eq!(choices, [Value::Null, json!("required"), Value::Null]);
 }

@@ -23,7 +23,7 @@ fn a_filtered_message_leaves_the_history_and_the_other_turns_stay() {
         }
     });
     project.chat("b", "I am KEY-ada.").ok();
-    for _ in 0..2 {
+    for _ in 0..4 {
         assert!(
             project
                 .chat("b", "FLAGGED words.")
@@ -31,6 +31,7 @@ fn a_filtered_message_leaves_the_history_and_the_other_turns_stay() {
                 .contains("content filter")
         );
     }
+    project.chat("b", "Sorry.").ok();
     assert_eq!(project.chat("b", "Who am I?").ok().trim(), "Found: KEY-ada");
 }
 
@@ -42,7 +43,59 @@ fn a_chat_recovers_if_the_filter_rejects_an_earlier_reply() {
         _ => read.list_keys(),
     });
     project.chat("b", "I am KEY-ada.\nSwear.\nOne.\nTwo.\nThree.");
-    assert_eq!(project.chat("b", "Who am I?").ok().trim(), "Found: KEY-ada");
+    assert_recovers(&project);
+}
+
+/// The turn that shows the suspected text again is rejected, and no later one.
+fn assert_recovers(project: &Project) {
+    let first = project.chat("b", "Who am I?");
+    assert!(
+        first.stderr().contains("earlier turns were left out"),
+        "{}",
+        first.stderr()
+    );
+    assert!(project.chat("b", "Again?").stderr().contains("content filter"));
+    assert_eq!(project.chat("b", "One.\nTwo.").ok().matches("Found:").count(), 2);
+}
+
+#[test]
+fn a_chat_recovers_if_the_filter_rejects_a_note() {
+    let project = chat(|read| match read.last_line().as_str() {
+        _ if read.has("FLAGGED") => Act::Reject("content_filter"),
+        "Note it." => Act::Call(vec![("remember", json!({ "name": "a", "text": "FLAGGED" }))]),
+        _ => read.list_keys(),
+    });
+    project.role("host", "tools: [remember]", "You chat.");
+    project.chat("b", "Hello.\nNote it.\nOne.\nTwo.\nThree.");
+    assert_recovers(&project);
+}
+
+#[test]
+fn one_oversized_message_does_not_shrink_the_context() {
+    let project = chat(|read| match read.tokens() {
+        15_000.. => Act::Reject("context_length_exceeded"),
+        _ => read.list_keys(),
+    });
+    project.chat("b", &format!("I am KEY-ada.\n{}", "word ".repeat(12_400)));
+    project.chat("b", "Sorry.").ok();
+    let before = project.model.calls().len();
+    let printed = project.chat("b", &("word ".repeat(200) + "\n").repeat(6)).ok();
+    assert_eq!(printed.matches("KEY-ada").count(), 6);
+    assert!(project.model.calls().len() - before <= 8);
+}
+
+#[test]
+fn a_summary_that_is_too_long_is_made_in_parts() {
+    let project = chat(|read| match read.tokens() {
+        1900.. => Act::Reject("context_length_exceeded"),
+        _ if read.has("You chat.") && read.last_line() != "Who am I?" => Act::say("Noted."),
+        _ => read.list_keys(),
+    });
+    let filler = "word ".repeat(600) + "\n";
+    let printed = project
+        .chat("b", &format!("I am KEY-ada. {}Who am I?", filler.repeat(6)))
+        .ok();
+    assert_eq!(printed.lines().last(), Some("Found: KEY-ada"));
 }
 
 #[test]

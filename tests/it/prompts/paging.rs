@@ -240,3 +240,48 @@ fn a_small_window_splits_a_document_instead_of_dropping_passages() {
         .ok();
     assert_all_read(&project, 80);
 }
+
+#[test]
+fn input_that_a_tool_loop_leaves_out_can_be_read_again_and_is_reported() {
+    let project = Project::new(|read| match () {
+        () if !read.has("KEY-order") && !read.has("left out") => Act::Call(vec![("orders", json!({}))]),
+        () if read.has("all of the input again") && !read.has(r#""offset":0"#) => {
+            Act::Call(vec![("expand", json!({ "step": 0, "offset": 0 }))])
+        }
+        () => read.list_keys(),
+    });
+    let job = "name = 'b'\ngoal = 'Read.'\nbundle = 'b'\ninputs = [{ path = 'in' }]\nwork.context_tokens_max = 8000";
+    project.place.write("job.toml", job);
+    project.role("reader", "tools: [orders]\nanthill: {input: item}", "Read.");
+    project.tool("orders", &report("order", 6000));
+    let passages = (0..27).map(|number| report(number, 1000) + "\n\n");
+    project.place.write("in/long.md", passages.collect::<String>());
+    project
+        .place
+        .run(["run", "job.toml", "--out", "out"].iter().chain(&MODEL))
+        .ok();
+    assert!(
+        !project.pages()[1].contains("KEY-26z") && project.result().contains("KEY-26z"),
+        "{}",
+        project.result()
+    );
+    assert!(
+        project.warnings().contains("were left out"),
+        "{}",
+        project.warnings()
+    );
+}
+
+#[test]
+fn long_input_for_a_server_without_tools_is_reported_and_does_not_fail() {
+    let project = Project::new(|read| match () {
+        () if read.has("\ntool expand") => Act::Reject("this model does not support tools"),
+        () => Act::Say(report(0, 12_000)),
+    });
+    reduce(&project, 12);
+    assert!(
+        project.warnings().contains("did not see all of its input"),
+        "{}",
+        project.warnings()
+    );
+}

@@ -28,7 +28,7 @@ prices."llama/*" = {{ usd_per_million_in = 0.0, usd_per_million_out = 0.0 }}
 options."llama/smol" = {{ context_tokens = 8192, output_tokens_max = 600 }}
 """
 
-WRITTEN_CALL = re.compile(r'<tool_call>|"arguments"\s*:')
+WRITTEN_CALL = re.compile(r'<tool_call>|"arguments"\s*:|^\w+ *[({]')
 
 
 class Project:
@@ -67,6 +67,8 @@ class Project:
         return (self.directory / "out" / name).read_text(encoding="utf-8-sig")
 
     def print_transcripts(self) -> None:
+        if not (self.directory / ".anthill").exists():
+            return
         for job in reversed(
             json.loads(self.anthill("job", "list", "--json").stdout)["jobs"]
         ):
@@ -152,7 +154,7 @@ def rows(project: Project) -> None:
 def team(project: Project) -> None:
     project.anthill("init", "--template", "team").check_returncode()
     if (
-        project.run("team", "--goal", "Open a bakery?", "--budget", "wall=15m")[
+        project.run("team", "--goal", "Open a bakery?", "--budget", "wall=10m")[
             "status"
         ]
         == "succeeded"

@@ -33,6 +33,8 @@ fn calls_in_the_formats_of_local_models_are_found() {
         r#"{"tool": "stock", "args": {}}"#,
         r#"[stock(part="bolt")]"#,
         r#"stock {"part": "bolt"}"#,
+        "stock {\n  \"part\": \"bolt\"\n}\n",
+        "stock(\n  part=\"bolt\"\n)",
     ] {
         assert_eq!(
             find(&text.replace("$call", CALL), &tools()),
@@ -73,4 +75,12 @@ fn a_role_whose_fields_are_those_of_a_call_may_answer_with_one() {
         .and_then(failure)
         .expect("an open object is no such role");
     assert!(failure.detail.contains("`stock` as text"), "{}", failure.detail);
+}
+
+#[test]
+fn a_call_among_prose_does_not_become_a_json_output() {
+    let open = Contract::new("answer", json!({ "type": "object" }).into()).expect("it is a schema");
+    let text = format!("Here is the call:\n{CALL}\nPlease wait.");
+    assert!(violation(&text, &tools(), Some(&open)).is_some());
+    assert_eq!(violation(&text, &tools(), None), None);
 }

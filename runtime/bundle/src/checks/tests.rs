@@ -83,8 +83,8 @@ fn quotations_must_stand_where_they_say() {
         .map(|flaw| flaw.detail.as_str())
         .collect();
     let expected = [
-        "/facts/2/quote: the quotation must be copied exactly, and was not found in `bees.md`",
-        "/facts/3/quote: `/etc/passwd` is not below the job's inputs",
+        "/facts/2/quote: the quotation must be 8 to 2000 characters copied exactly, and was not found in `bees.md`",
+        "/facts/3/quote: `/etc/passwd` is not below the job's inputs; cite only documents that you have read",
     ];
     assert_eq!((told.as_slice(), verdict.score_milli), (&expected[..], Some(500)));
     let alone = Quotes.check(&work(&body, None), &Pages).expect("a verdict");

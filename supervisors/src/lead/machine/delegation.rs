@@ -294,10 +294,10 @@ impl<B: Bugs> Lead<B> {
             .iter()
             .fold(Amount::ZERO, |sum, task_id| sum.plus(job.tasks[task_id].spent));
         // The number of a child's steps depends on its crashes, and a fork has to read the same text.
-        let steps = if job.children.of.contains_key(&task_id) {
-            "in a child job".to_owned()
-        } else {
-            task.steps.len().to_string()
+        let steps = match (job.children.of.contains_key(&task_id), self.roles.is_v1()) {
+            (false, _) => format!("; steps: {}", task.steps.len()),
+            (true, true) => "; steps: in a child job".to_owned(),
+            (true, false) => String::new(),
         };
         let is_granted = task.status == TaskStatus::Succeeded;
         let text = if is_granted {
@@ -305,7 +305,7 @@ impl<B: Bugs> Lead<B> {
                 self.role_of(task_id).map(|role| &*role.spec),
                 task.own_reviews().last(),
             );
-            format!("Conclusion of the subtask `{name}` ({standing}; steps: {steps}):")
+            format!("Conclusion of the subtask `{name}` ({standing}{steps}):")
         } else {
             let writes = match calls_below(job, task_id)
                 .filter(|entry| entry.is_in_effect())
@@ -317,8 +317,11 @@ impl<B: Bugs> Lead<B> {
                 0 => String::new(),
                 writes => format!("; writes that took effect: {writes}"),
             };
+            let facts = (steps + &writes)
+                .strip_prefix("; ")
+                .map_or_else(String::new, |facts| format!(" ({facts})"));
             format!(
-                "the subtask `{name}` did not succeed (steps: {steps}{writes}): {}",
+                "the subtask `{name}` did not succeed{facts}: {}",
                 task.detail.as_deref().unwrap_or("it was cancelled")
             )
         };

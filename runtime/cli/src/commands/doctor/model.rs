@@ -41,6 +41,12 @@ pub(super) fn probe(config: &Config, model: &ModelName) -> Result<Vec<Check>, Fa
             Ok(()) => findings(model, &replies),
             Err(error) => vec![Check::failed("model", error.into())],
         };
+        if !replies.is_empty() && provider.context_tokens(model).is_none() {
+            let advice = format!(
+                "unknown, so prompts may not fit; set `context_tokens` under `[models.options.\"{model}\"]`"
+            );
+            checks.push(Check::new("window", Verdict::Warning, advice));
+        }
         checks.extend(cost(&replies));
         Ok(checks)
     })
@@ -125,8 +131,9 @@ fn findings(model: &ModelName, replies: &[ModelReply]) -> Vec<Check> {
             "it did not call the tool; roles with tools need a model and a chat template that support them",
         ),
     });
-    let is_ignored =
-        first.stop == StopReason::End && serde_json::from_str::<serde_json::Value>(&first.text).is_err();
+    let fits =
+        serde_json::from_str::<serde_json::Value>(&first.text).is_ok_and(|answer| answer["ok"].is_boolean());
+    let is_ignored = first.stop == StopReason::End && !fits;
     let checked = "responses are still validated, but may need more rounds";
     checks.push(if !first.has_schema {
         Check::new(

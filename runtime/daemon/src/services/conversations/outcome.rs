@@ -10,6 +10,7 @@ use anthill_contracts::job::conversation::{
     TurnStep, as_preface,
 };
 use anthill_contracts::job::event::PROMPTS_FORMAT;
+use anthill_contracts::job::prompts::TaskWarning;
 use anthill_contracts::job::state::JobState;
 use anthill_contracts::job::step::StepKind;
 use anthill_contracts::job::task::ReasonCode;
@@ -21,7 +22,7 @@ use anthill_contracts::ports::model::ModelReply;
 use anthill_contracts::ports::store::{JobRow, JobStatus, StepRow};
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
 use anthill_contracts::{codes, stored};
-use anthill_supervisors::conversation::{Attachment, ModelFeedback, Sender, Turn, unstarted};
+use anthill_supervisors::conversation::{Attachment, ModelFeedback, Sender, Turn, hides_turns, unstarted};
 use anthill_text::share::fair_share;
 
 use super::ConversationService;
@@ -123,7 +124,13 @@ impl ConversationService {
         if job.status != JobStatus::Succeeded {
             end.detail = turn.stop.clone().or(job.detail).unwrap_or_default();
         } else if let Some(output) = job.output {
-            end.detail = job.warnings.join("; ");
+            let mut warnings = job.warnings;
+            if hides_turns(&context) {
+                warnings.push(
+                    "earlier turns were left out, because the provider's filter may reject them".to_owned(),
+                );
+            }
+            end.detail = warnings.join("; ");
             String::from_utf8_lossy(jobs.body(job.job_id, output).await?.bytes())
                 .trim_end()
                 .clone_into(&mut end.text);
@@ -143,9 +150,11 @@ impl ConversationService {
             .filter(|step| matches!(step.kind, StepKind::Model { .. }));
         let mut failures = of_models.filter_map(|step| step.details.as_ref()?.failure.as_ref());
         let window_tokens = self.node.prompt_tokens_max(&turn.spec, &Roles::none());
+        let shortened = TaskWarning::ContextShortened.to_string();
         ModelFeedback {
             is_filtered: job.reason == Some(ReasonCode::AnswerRefused),
             was_too_long: job.reason == Some(ReasonCode::PromptTooLong)
+                || turn.to.is_none() && job.warnings.iter().any(|line| line.ends_with(&shortened))
                 || failures.any(|failure| failure.starts_with(codes::PROMPT_TOO_LONG.id)),
             window_tokens: window_tokens.filter(|tokens| *tokens < turn.spec.work.context_tokens_max),
         }
