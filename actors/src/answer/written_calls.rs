@@ -1,6 +1,7 @@
 //! Recognizes a reply that writes out a tool call instead of making it, as local models do when their server does not parse calls.
 //!
-//! Such a call is never run: the text may only be quoting it.
+//! Such a call is never run: the text may only be quoting it. Nor does the retry require a call, because llama.cpp then only forbids
+//! the end of the reply, and a small model writes on until its output limit.
 
 use anthill_bundle::Contract;
 use anthill_contracts::fault::AgentFailure;
@@ -67,14 +68,9 @@ pub(crate) fn violation(text: &str, tools: &[String], contract: Option<&Contract
     })
 }
 
-/// Returns the tool of the written call that a violation reports, if it reports one.
-pub(crate) fn tool_of(violation: &Violation) -> Option<&str> {
-    violation.detail.strip_prefix(PROBLEM)?.split('`').nth(1)
-}
-
 /// Returns the failure of a task whose model keeps writing out its calls, if that is what this violation reports.
 pub(crate) fn failure(violation: &Violation) -> Option<AgentFailure> {
-    let tool = tool_of(violation)?;
+    let tool = violation.detail.strip_prefix(PROBLEM)?.split('`').nth(1)?;
     Some(AgentFailure {
         reason: ReasonCode::ContractViolation,
         detail: format!(

@@ -19,7 +19,6 @@ use super::history::History;
 use super::pages::{INPUT_STEP, Pager, lowered_limit};
 use super::turns::{self, Drafted, FenceNames, TurnWriter};
 use super::{Manifest, WorkOrder, compaction, signals};
-use crate::answer::written_calls;
 use crate::step_loop::{POST_ARTIFACT, Turn};
 
 /// The requests of one agent. All of them begin with the same words, which are written once.
@@ -230,20 +229,9 @@ impl Prompts {
             .iter()
             .rfind(|turn| !matches!(turn, Turn::NewConversation | Turn::TooLong(_)));
         let is_offered = |name: &str| self.tools().iter().any(|tool| tool.name == name);
-        let own = &order.roles.own_tools().tools;
-        let is_harmless = |name: &str| own.get(name).is_none_or(|tool| !tool.effect.writes());
         let tool_choice = match (last, &order.settings.tool_choice) {
             _ if order.tools.is_empty() => None,
             (Some(Turn::Enough), _) | (_, Some(ToolChoice::None)) => Some(ToolChoice::None),
-            // A local server then constrains the reply to its call format. A write to another system is never forced.
-            (Some(Turn::Rejected(violations)), _)
-                if violations
-                    .iter()
-                    .filter_map(written_calls::tool_of)
-                    .any(is_harmless) =>
-            {
-                Some(ToolChoice::Required)
-            }
             (None, Some(ToolChoice::Named(name))) if !is_offered(name) => None,
             (None, choice) => choice.clone(),
             (Some(_), _) => None,

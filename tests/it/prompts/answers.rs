@@ -208,22 +208,3 @@ fn a_delegation_must_name_its_role_if_there_is_a_choice() {
     assert_eq!(project.result().trim(), "Found: KEY-lawyer");
     assert!(project.pages()[0].contains(r#""enum":["writer","lawyer"]"#));
 }
-
-#[test]
-fn a_call_is_required_after_a_written_one() {
-    let project = Project::new(|read| match () {
-        () if read.has("KEY-stock") => read.list_keys(),
-        () if read.has("written as text") => Act::Call(vec![("stock", json!({}))]),
-        () => Act::say("stock {\n}"),
-    });
-    project.role("clerk", "tools: [stock]\nanthill: {input: none}", "Look.");
-    project.tool("stock", "KEY-stock");
-    project.run(&[]).ok();
-    let choices: Vec<Value> = project
-        .model
-        .calls()
-        .iter()
-        .map(|call| call.body()["tool_choice"].clone())
-        .collect();
-    assert_eq!(choices, [Value::Null, json!("required"), Value::Null]);
-}
