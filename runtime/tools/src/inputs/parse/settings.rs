@@ -98,7 +98,8 @@ impl Reader<'_> {
         } else if let Some((section, behind)) = self.section(content) {
             self.fields.end_name(self.page);
             self.end_record();
-            self.page.current.push_str(section, at + 1);
+            let brackets = content.len() - content.trim_start_matches('[').len();
+            self.page.current.push_str(section, at + brackets);
             self.page.end_title();
             if !behind.is_empty() {
                 let at = at + content.len() - behind.len();

@@ -149,6 +149,17 @@ fn first_words(passage: &Passage) -> String {
     chars[..end].iter().collect()
 }
 
+#[test]
+fn a_section_in_double_brackets_has_its_true_position() {
+    let folder = Folder::with_limits(&[("a.ini", "[[café]]".as_bytes())], limits());
+    let document = folder.list().documents.pop().expect("a document");
+    let passages = folder
+        .sources
+        .read(&slice(&document, 0, document.bytes))
+        .expect("it can be read");
+    assert_eq!((passages[0].start, passages[0].end), (2, 7));
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: extent(60, 300), failure_persistence: None, ..ProptestConfig::default() })]
 
