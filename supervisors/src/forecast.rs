@@ -2,6 +2,7 @@
 //! that are configured; nothing is written by either.
 
 use anthill_actors::planner::{self, Costing};
+use anthill_actors::prompts::prompt_tokens_max;
 use anthill_bundle::roles::Roles;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -67,6 +68,7 @@ pub fn of(
         roles,
         listed: &listed.items,
         price: &price,
+        window: &|model| prompt_tokens_max(models, model, spec.work.answer_tokens_max),
     };
     forecast.nodes = costing.nodes(&plan);
     let nodes = &forecast.nodes;

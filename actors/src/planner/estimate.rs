@@ -6,7 +6,7 @@
 use anthill_bundle::roles::{ReadyRole, Roles};
 use anthill_contracts::id::ModelName;
 use anthill_contracts::job::budget::{Amount, Dimension};
-use anthill_contracts::job::bundle::Run;
+use anthill_contracts::job::bundle::{RoleInput, Run};
 use anthill_contracts::job::forecast::NodeCost;
 use anthill_contracts::job::plan::{Item, ListSource, NodeKind, Plan, PlanNode, ROUNDS_USUAL};
 use anthill_contracts::job::rows::OutputField;
@@ -45,6 +45,8 @@ pub struct Costing<'a> {
     pub listed: &'a [std::sync::Arc<Item>],
     /// What models cost; nothing is added for one without a price.
     pub price: &'a dyn Fn(&ModelName) -> Option<Price>,
+    /// The largest prompt that a model's window can take, if that is known.
+    pub window: &'a dyn Fn(&ModelName) -> Option<u32>,
 }
 
 impl Costing<'_> {
@@ -207,14 +209,15 @@ impl Costing<'_> {
         let within = |most: u64, limit: Option<u64>| limit.map_or(most, |limit| limit.min(most));
         let work = &spec.work;
         let steps = within(u64::from(work.steps_per_task_max), limits.steps);
-        let tokens_in = within(
-            steps * u64::from(work.context_tokens_max) * DENSITY_MAX,
-            limits.tokens_in,
-        );
+        let models = || [&spec.model].into_iter().chain(spec.models_of(Some(&role.spec)));
+        // Unread results of tools or of other tasks may fill the window.
+        let may_grow = !role.spec.tools.is_empty()
+            || role.spec.input == RoleInput::Outputs && role.spec.compose.is_none();
+        let windows = models().filter_map(self.window).filter(|_| may_grow);
+        let prompt_max = u64::from(windows.fold(work.context_tokens_max, u32::max)) * DENSITY_MAX;
+        let tokens_in = within(steps * prompt_max, limits.tokens_in);
         let tokens_out = within(steps * u64::from(work.answer_tokens_max), limits.tokens_out);
-        let models = [&spec.model].into_iter().chain(spec.models_of(Some(&role.spec)));
-        let prices = models.chain(&spec.review.model).filter_map(self.price);
-        let prompt_max = u64::from(work.context_tokens_max) * DENSITY_MAX;
+        let prices = models().chain(&spec.review.model).filter_map(self.price);
         let usd = prices
             .map(|price| price.dearest(prompt_max).cost(tokens_in, tokens_out))
             .max();

@@ -139,6 +139,7 @@ impl Chooser<'_> {
             roles: &roles,
             listed,
             price: &|_| None,
+            window: &|_| None,
         };
         let (mut tokens, mut of_tokens, mut of_cards) = ([0.0; 2], 0.0, 0.0);
         for node in costing.nodes(&planner::expand(plan, &job.bundle).0) {

@@ -34,6 +34,7 @@ fn costs(spec: &JobSpec, lengths: &[u64], change: impl Fn(&mut PlanNode)) -> Vec
         roles: roles(),
         listed: &listed(lengths),
         price: &|_| Some(price),
+        window: &|_| Some(1_000_000),
     };
     costing.nodes(&plan)
 }
@@ -100,8 +101,17 @@ fn an_opinion_is_counted_whoever_has_done_the_work() {
         roles: &Roles::new(Arc::new(bundle)).expect("the bundle has no flaw"),
         listed: &listed(&[400; 5]),
         price: &|_| None,
+        window: &|_| None,
     };
     let cost = &costing.nodes(&plan("map_reduce_verify"))[1];
     assert_eq!(cost.usual.steps, 5);
     assert!(cost.most.is_some_and(|most| most.steps > 5));
+}
+
+#[test]
+fn the_most_of_a_role_with_tools_allows_for_results_that_fill_the_window() {
+    let spec = spec();
+    let with_tools = costs(&spec, &[400], |node| node.role = Some("generalist".to_owned()));
+    let most = with_tools[1].most.expect("a bound");
+    assert_eq!(most.tokens_in, most.steps * 2_000_000);
 }
