@@ -164,7 +164,7 @@ pub fn specs() -> Vec<ToolSpec> {
     let delegate = json!({
         "task": of("string", "What to do and what to report. The other agent does not see your conversation."),
         "role": of("string", "The role of the other agent, if you have a choice."),
-        "wait_seconds": of("number", "Time after which the subtask is cancelled. Default: none."),
+        "wait_seconds": of("number", "Deadline after which the subtask is cancelled. Unless you were given one, omit it or use 3600."),
     });
     let expand = json!({
         "subtask": of("string", "The name of a subtask. Default: your own earlier steps."),

@@ -17,6 +17,9 @@ use serde_json::{Map, Value, json};
 /// The kind of a table's row, and its key in the material's data. It is no piece, because pieces may be left out of a prompt.
 pub(crate) const ROW: &str = "row";
 
+/// The key, among the material's words, of the name of its document or chunk.
+pub(crate) const DOCUMENT: &str = "#document";
+
 /// Under which name a role that proposes changes is given what it changes.
 pub(crate) const TARGET: &str = "target";
 
@@ -50,6 +53,7 @@ impl Composer for Plain {
                 Some(slice) => Material {
                     pieces: listed::read(sources, slice)?.into_iter().map(piece_of).collect(),
                     ranking: Ranking::ByQuestion,
+                    words: Map::from_iter([(DOCUMENT.to_owned(), json!(item.label))]),
                     ..material("document", "passages")
                 },
                 None => Material {

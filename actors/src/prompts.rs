@@ -49,6 +49,7 @@ pub use class::{bundle_class, model_family};
 pub use fence::wrap as fenced;
 pub use pages::prompt_tokens_max;
 pub use signals::{lines_of, ways_of};
+pub(crate) use turns::starts_new_conversation;
 
 /// One piece of work for a model: what every request of an agent has in common.
 #[derive(Debug, Clone)]

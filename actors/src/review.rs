@@ -294,7 +294,7 @@ impl CriticBehavior {
                     let body = work.body.clone();
                     let found = on_sources(ports, move |sources| check.check(&work, sources)).await??;
                     if name == QUOTES && found == Verdict::default() && !ports.roles.is_v1() {
-                        self.without_quotations(&body)
+                        self.without_quotations(author, &body)
                     } else {
                         found
                     }
@@ -326,10 +326,10 @@ impl CriticBehavior {
     }
 
     /// Judges work in which the `quotes` check has found nothing to verify.
-    fn without_quotations(&self, body: &Blob) -> Verdict {
+    fn without_quotations(&self, author: &ReadyRole, body: &Blob) -> Verdict {
         let mut earlier = self.task.earlier_reasons.iter();
         if earlier.any(|reason| *reason == ReasonCode::QuoteNotFound)
-            && let Some(verdict) = checks::reject_dropped_evidence(body.bytes())
+            && let Some(verdict) = checks::reject_dropped_evidence(body.bytes(), author.contract(false))
         {
             return verdict;
         }

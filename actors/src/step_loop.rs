@@ -201,6 +201,7 @@ struct Talk<P> {
     calls: VecDeque<ToolCall>,
     /// How often an answer did not fit its contract.
     misfits: u32,
+    written_calls: u32,
     stalls: StallDetector,
     searches: Searches,
 }
@@ -247,6 +248,7 @@ impl<P: Asks> Replay<P> {
             turns: Vec::new(),
             calls: VecDeque::new(),
             misfits: 0,
+            written_calls: 0,
             stalls: StallDetector::default(),
             searches: Searches::default(),
         };
@@ -314,6 +316,11 @@ impl<P: Asks> StepLoop<P> {
     /// How often an answer did not fit its contract.
     pub const fn misfits(&self) -> u32 {
         self.talk.misfits
+    }
+
+    /// Returns the number of calls that the model has written as text since its last real one.
+    pub const fn written_calls(&self) -> u32 {
+        self.talk.written_calls
     }
 
     /// Whether the model has responded yet.
@@ -445,10 +452,11 @@ impl<P: Asks> Talk<P> {
         if reply.is_retried() {
             return Then::GoOn;
         }
-        if reply.is_too_long()
-            && let Some(limit) = self.prompts.lower_limit(&self.turns)
-        {
-            self.turns.extend([Turn::TooLong(limit), Turn::NewConversation]);
+        if reply.is_too_long() {
+            // On replay under a smaller window, there may be nothing more to leave out.
+            if let Some(limit) = self.prompts.lower_limit(&self.turns) {
+                self.turns.extend([Turn::TooLong(limit), Turn::NewConversation]);
+            }
             return Then::GoOn;
         }
         if reply.is_summary {
@@ -476,6 +484,7 @@ impl<P: Asks> Talk<P> {
 
     /// Takes the outcome of a tool in. One tool takes the answer itself, so that nothing is left to ask.
     fn see(&mut self, step_id: StepId, seq: u32, call: &Arc<ToolCall>, output: &Arc<ToolOutput>) -> Then {
+        self.written_calls = 0;
         self.turns.push(Turn::Tool {
             seq,
             call: Arc::clone(call),
@@ -555,7 +564,10 @@ impl<P: Asks> Talk<P> {
     }
 
     fn misfit(&mut self, flaws: Vec<Violation>) -> Then {
-        self.misfits += 1;
+        match flaws.first().and_then(crate::answer::written_calls::failure) {
+            Some(_) => self.written_calls += 1,
+            None => self.misfits += 1,
+        }
         self.reject(flaws)
     }
 

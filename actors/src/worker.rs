@@ -29,7 +29,7 @@ use anthill_contracts::knowledge::signal::{Proposal, Receipt};
 use anthill_contracts::ports::native::{AnswerError, Answered, Composition, Material, NativeError, TaskView};
 use anthill_contracts::ports::program::Speech;
 use anthill_contracts::ports::sources::{Listing, Sources};
-use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
+use anthill_contracts::ports::tool::{ToolCall, ToolOutput, ToolSpec};
 use anthill_contracts::ports::workspace::Workspace;
 use anthill_contracts::trace::TraceParent;
 use futures::future::BoxFuture;
@@ -167,8 +167,8 @@ struct Gathered {
     work: Arc<dyn Composition>,
     /// The version of its artifact that it builds on, if there is one.
     newest: Option<Arc<ArtifactVersion>>,
-    /// The names of the tools that its model is offered.
-    tools: Vec<String>,
+    /// The tools that its model is offered.
+    tools: Vec<ToolSpec>,
 }
 
 impl Covered {
@@ -304,7 +304,7 @@ impl Behavior for WorkerBehavior {
                 .within_window(&*ports.models)
                 .degraded(self.task.level);
             let prompts = order.prompts()?;
-            gather(prompts.tools().iter().map(|tool| tool.name.clone()).collect());
+            gather(prompts.tools().to_vec());
             let replay = replay((self, ports), &self.task.past, prompts).await?;
             Ok(Prepared::Ask { replay })
         })

@@ -36,6 +36,8 @@ const TURNS_MAX: usize = 50;
 const TURNS_KEPT: usize = 2;
 /// A history of fewer tokens is not taken for the cause of a rejected turn, which may have had a long result.
 const CONTEXT_TOKENS_MIN: usize = 2048;
+/// A shorter message or reply is not split between summaries.
+const SPLIT_BYTES_MIN: usize = 2048;
 
 /// On whose behalf a turn runs.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -487,8 +489,8 @@ impl Conversation {
     }
 
     fn end_summary(&mut self, turns: &[PastTurn], end: TurnEnd, was_too_long: bool) {
-        if was_too_long && turns.len() > 1 {
-            // It has not read all of these turns, so a summary of fewer takes its place.
+        if was_too_long && (turns.len() > 1 || split_first(&mut self.context.history)) {
+            // It has not read all of these turns, so a summary of less takes its place.
             self.lower_context_limit(Some(bytes_of(turns) / 4));
             self.has_tried_summary = false;
         } else if end.status == JobStatus::Succeeded {
@@ -497,6 +499,29 @@ impl Conversation {
             self.context.summary = end.text;
             self.has_tried_summary = self.context_tokens.is_none();
         }
+    }
+
+    fn set_reminders(&mut self, reminders: BTreeMap<String, Reminder>, turn: &Turn) {
+        let context = &mut self.context;
+        let reminders = filter::restore_reminders(reminders, context);
+        self.reminder_senders
+            .retain(|name, _| reminders.contains_key(name));
+        for (name, reminder) in reminders
+            .iter()
+            .filter(|(name, reminder)| context.reminders.get(*name) != Some(reminder))
+        {
+            // After a restore this turn may have run before, and its reminder was then due earlier.
+            let delay = reminder.due.0.saturating_sub(context.now.0);
+            let sender = Sender {
+                since: turn
+                    .sender
+                    .since
+                    .map(|since| Timestamp(since.0.saturating_add(delay))),
+                ..turn.sender.clone()
+            };
+            self.reminder_senders.insert(name.clone(), sender);
+        }
+        context.reminders = reminders;
     }
 
     fn end(&mut self, end: TurnEnd, attachment: Attachment) {
@@ -535,27 +560,10 @@ impl Conversation {
                 Some(bytes_of(shown) / 4).filter(|tokens| *tokens >= CONTEXT_TOKENS_MIN),
             );
         }
-        let context = &mut self.context;
         if let Some(reminders) = reminders {
-            self.reminder_senders
-                .retain(|name, _| reminders.contains_key(name));
-            for (name, reminder) in reminders
-                .iter()
-                .filter(|(name, reminder)| context.reminders.get(*name) != Some(reminder))
-            {
-                // After a restore this turn may have run before, and its reminder was then due earlier.
-                let delay = reminder.due.0.saturating_sub(context.now.0);
-                let sender = Sender {
-                    since: turn
-                        .sender
-                        .since
-                        .map(|since| Timestamp(since.0.saturating_add(delay))),
-                    ..turn.sender.clone()
-                };
-                self.reminder_senders.insert(name.clone(), sender);
-            }
-            context.reminders = reminders;
+            self.set_reminders(reminders, &turn);
         }
+        let context = &mut self.context;
         self.mailbox.pop_front();
         self.shared_end = (!end.steered.is_empty()).then(|| TurnEnd {
             calls: Vec::new(),
@@ -575,7 +583,12 @@ impl Conversation {
             calls: end.calls,
             reply: [end.preface, end.text, remark].concat(),
         });
-        self.filter.record(context, end.status, feedback.is_filtered);
+        if feedback.is_filtered {
+            self.filter
+                .record_rejection(context, turn.spec.conversation.as_deref());
+        } else if end.status == JobStatus::Succeeded {
+            self.filter.record_success();
+        }
         // This is reached without a model for summaries, or if they keep failing.
         let limit = turn.spec.work.context_tokens_max as usize;
         while exceeds(&context.history[..context.history.len() - 1], limit, 12) {
@@ -593,6 +606,39 @@ fn remark_on(end: &TurnEnd) -> String {
         JobStatus::Succeeded => String::new(),
         _ => format!(" [Cut off: the turn's status is {status}]"),
     }
+}
+
+/// Splits the first turn in two, so that each part fits a summary. Returns false if it is too short for that to help.
+fn split_first(history: &mut Vec<PastTurn>) -> bool {
+    let is_long = |turn: &&mut PastTurn| turn.message.len().max(turn.reply.len()) >= SPLIT_BYTES_MIN;
+    let Some(first) = history.first_mut().filter(is_long) else {
+        return false;
+    };
+    let second_half = |text: &mut String| {
+        let middle = text.floor_char_boundary(text.len() / 2);
+        let space = text[..middle]
+            .rfind(char::is_whitespace)
+            .filter(|space| *space > middle / 2);
+        text.split_off(space.unwrap_or(middle))
+    };
+    let continues = "[Continue.]".to_owned();
+    let (message, reply) = if first.message.len() > first.reply.len() {
+        (
+            second_half(&mut first.message),
+            std::mem::replace(&mut first.reply, continues),
+        )
+    } else {
+        (continues, second_half(&mut first.reply))
+    };
+    history.insert(
+        1,
+        PastTurn {
+            message,
+            calls: Vec::new(),
+            reply,
+        },
+    );
+    true
 }
 
 fn bytes_of(turns: &[PastTurn]) -> usize {

@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use crate::served::fleet;
 
 /// Each input of the erased user has this text, followed by the input's name.
-const CANARY: &str = "canaryqz";
+pub(crate) const CANARY: &str = "canaryqz";
 
 /// A message `call TOOL ARGUMENTS` calls a tool. Any other is repeated at a length that is stored compressed.
 pub(crate) fn play(call: &Call) -> Response {
@@ -115,7 +115,7 @@ pub(crate) fn dump(url: &str) -> String {
     String::from_utf8(output.stdout).expect("a dump is text")
 }
 
-fn in_dump(url: &str) -> Vec<String> {
+pub(crate) fn in_dump(url: &str) -> Vec<String> {
     let dump = dump(url);
     let decoded = dump.split(r"\\x").skip(1).flat_map(|hex| {
         let pairs = hex.as_bytes().chunks(2);

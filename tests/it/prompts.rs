@@ -8,6 +8,7 @@ use serde_json::Value;
 
 mod answers;
 mod chats;
+mod cluster;
 mod golden;
 mod paging;
 

@@ -65,6 +65,23 @@ fn run_agent(place: &Workplace, flags: &str) -> Finished {
 }
 
 #[test]
+fn output_that_is_cut_for_a_model_is_reported() {
+    if with_project().is_none() {
+        return;
+    }
+    for (command, is_cut) in [("seq 9", false), ("seq 9000", true)] {
+        let place = with_agent().with_variable("PATH", "/usr/bin:/bin");
+        let rules = [
+            calling(&json!({ "after_tool": false }), &json!([bash(command)])),
+            json!({ "text": "Done." }),
+        ];
+        place.write("script.json", json!({ "rules": rules }).to_string());
+        let printed = run_agent(&place, "--workspace").ok();
+        assert_eq!(printed.contains("without reading all"), is_cut, "{printed}");
+    }
+}
+
+#[test]
 fn all_tools_see_one_copy_and_git_applies_the_patch() {
     let Some(place) = with_project() else { return };
     fs::create_dir(place.path("temporary")).expect("a directory");

@@ -7,7 +7,9 @@ use anthill_bundle::Contract;
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::task::ReasonCode;
-use serde_json::{Deserializer, Value};
+use anthill_contracts::job::wait::DELEGATE;
+use anthill_contracts::ports::tool::ToolSpec;
+use serde_json::{Deserializer, Map, Value};
 
 /// The markers with which chat templates introduce a call.
 const MARKERS: [&str; 9] = [
@@ -34,6 +36,10 @@ const ANNOUNCEMENTS: [&str; 8] = [
     "calling ",
 ];
 
+/// The words with which an answer explains a call, or reports one.
+const DISCUSSION: &str = "example examples explain would looks format syntax usage shape send sends takes expects returns \
+                          used called made ran sent was returned";
+
 /// The keys that name a call's tool, and those that may accompany one.
 const NAME_KEYS: [&str; 6] = ["name", "tool", "tool_name", "function", "action", "function_name"];
 const ARGUMENT_KEYS: [&str; 6] = [
@@ -48,23 +54,26 @@ const ARGUMENT_KEYS: [&str; 6] = [
 /// Only this much of the end of a reply is searched for a call.
 const SEARCHED_BYTES_MAX: usize = 64 * 1024;
 
-const PROBLEM: &str = "the tool call was written as text, so nothing ran: ";
+/// A longer call in the syntax of Python is not recognized.
+const LITERAL_BYTES_MAX: usize = 4096;
+
+const PROBLEM: &str = "Your tool call was written as text, so nothing ran. ";
 
 /// Returns the violation of a reply that is a call of one of these tools.
-pub(crate) fn violation(text: &str, tools: &[String], contract: Option<&Contract>) -> Option<Violation> {
+pub(crate) fn violation(text: &str, tools: &[ToolSpec], contract: Option<&Contract>) -> Option<Violation> {
     let value = || super::parse_answer(text, contract.filter(|_| !tools.is_empty())?).ok();
     // Whatever prose surrounds it, a call must not become the JSON output.
     let tool = find(text, tools).or_else(|| called_by(&value()?, tools))?;
     // A role may be meant to answer in the shape of a call.
-    let is_answer = contract.is_some_and(|contract| {
-        NAME_KEYS
-            .iter()
-            .any(|key| !contract.schema.schema["properties"][key].is_null())
-            && super::parse_answer(text, contract).is_ok()
+    let is_answer = contract.zip(value()).is_some_and(|(contract, value)| {
+        let mut keys = value.as_object().into_iter().flat_map(Map::keys);
+        let is_the_call = called_by(&value, tools).is_some()
+            || super::objects(text).values.len() == 1 && tools.iter().any(|tool| takes(tool, &value));
+        is_the_call && keys.any(|key| !contract.schema.schema["properties"][key].is_null())
     });
     (!is_answer).then(|| Violation {
         reason: ReasonCode::ContractViolation,
-        detail: format!("{PROBLEM}call `{tool}` through the tool-calling interface, in exactly the format that it specifies"),
+        detail: format!("{PROBLEM}Call `{tool}` again in your native format for function calls. Start your reply with its opening tag, such as <tool_call>."),
     })
 }
 
@@ -81,12 +90,21 @@ pub(crate) fn failure(violation: &Violation) -> Option<AgentFailure> {
     })
 }
 
-/// Returns the tool that a reply tries to call. A call counts if a template's marker introduces it, if it is the whole reply, or if
-/// it ends a reply that announces it. Any other is being discussed.
-pub fn find<'a>(text: &str, tools: &'a [String]) -> Option<&'a str> {
-    let text = text.rsplit("</think>").next().unwrap_or(text);
+/// Returns the tool that a reply tries to call. A call counts if a template's marker introduces it, if it is the whole reply, if it
+/// ends a reply that announces it, or if it has lines of its own and is not discussed.
+pub fn find<'a>(text: &str, tools: &'a [ToolSpec]) -> Option<&'a str> {
+    // Reasoning does not start with a call, so a closing tag after one is a stray.
+    let starts_with_call = call_at(text.trim_start(), tools, &|| true).0.is_some();
+    let text = text
+        .rsplit("</think>")
+        .next()
+        .filter(|_| !starts_with_call)
+        .unwrap_or(text);
     let text = &text[text.floor_char_boundary(text.len().saturating_sub(SEARCHED_BYTES_MAX))..];
-    if !tools.iter().any(|tool| text.contains(tool)) {
+    if !tools
+        .iter()
+        .any(|tool| text.contains(&tool.name) || text.contains('{'))
+    {
         return None;
     }
     let lower = text.to_ascii_lowercase();
@@ -102,20 +120,21 @@ pub fn find<'a>(text: &str, tools: &'a [String]) -> Option<&'a str> {
         };
         let is_marker = MARKERS.iter().any(|marker| lower[position..].starts_with(marker));
         if is_marker
-            && (starts_line() || is_announced(before))
-            && before.matches('`').count().is_multiple_of(2)
+            && (starts_line() || is_announced(before) || before.trim_end().ends_with(['.', '!']))
+            && (!is_in_code(before) || starts_line() && is_blank(before))
         {
             let call = &rest[..rest.floor_char_boundary(200)];
             let mut words = call.split(|letter: char| !letter.is_alphanumeric() && !"_-".contains(letter));
-            if let Some(tool) = words.find_map(|word| tools.iter().find(|tool| *tool == word)) {
-                return Some(tool);
+            if let Some(tool) = words.find_map(|word| tools.iter().find(|tool| tool.name == word)) {
+                return Some(&tool.name);
             }
         }
-        let (tool, length) = call_at(rest, tools, starts_line);
-        if tool.is_some()
-            && (is_blank(before) || is_announced(before))
-            && is_blank_or_calls(&rest[length..], tools)
-        {
+        let (tool, length) = call_at(rest, tools, &starts_line);
+        let (call, after) = rest.split_at(length);
+        let tool = tool.or_else(|| announced_with(call, before, tools));
+        let ends_reply = || (is_blank(before) || is_announced(before)) && is_blank_or_calls(after, tools);
+        let has_own_lines = || starts_line() && after.lines().take(1).all(is_blank);
+        if tool.is_some() && (ends_reply() || has_own_lines() && !is_discussed(before, call, after)) {
             return tool;
         }
         position += length;
@@ -124,16 +143,30 @@ pub fn find<'a>(text: &str, tools: &'a [String]) -> Option<&'a str> {
 }
 
 /// Returns the tool that the JSON object or the line of code at the start of a text calls, and how many bytes to skip.
-fn call_at<'a>(text: &str, tools: &'a [String], starts_line: impl Fn() -> bool) -> (Option<&'a str>, usize) {
+fn call_at<'a>(
+    text: &str,
+    tools: &'a [ToolSpec],
+    starts_line: &dyn Fn() -> bool,
+) -> (Option<&'a str>, usize) {
     if text.starts_with('{') {
         let mut values = Deserializer::from_str(text).into_iter::<Value>();
         if let Some(Ok(value)) = values.next() {
             return (called_by(&value, tools), values.byte_offset());
         }
     }
+    if text.starts_with("{'") && starts_line() {
+        // A Python literal, whose JSON has the same length.
+        let literal = &text[..text.floor_char_boundary(LITERAL_BYTES_MAX)];
+        let json = literal
+            .replace('\'', "\"")
+            .replace("True", "true")
+            .replace("False", "false")
+            .replace("None", "null");
+        return call_at(&json, tools, &|| true);
+    }
     let code = text.trim_start_matches('[');
-    let is_called = |tool: &&String| {
-        code.strip_prefix(tool.as_str())
+    let is_called = |tool: &&ToolSpec| {
+        code.strip_prefix(&tool.name)
             .is_some_and(|rest| rest.trim_start().starts_with(['(', '{']))
     };
     if let Some(tool) = tools.iter().find(is_called).filter(|_| starts_line()) {
@@ -143,13 +176,13 @@ fn call_at<'a>(text: &str, tools: &'a [String], starts_line: impl Fn() -> bool) 
             line = end.map_or(line, |end| &text[..end + 2]);
         }
         if line.trim_end_matches([']', ' ', '`']).ends_with([')', '}']) {
-            return (Some(tool), line.len());
+            return (Some(&tool.name), line.len());
         }
     }
     (None, text.ceil_char_boundary(1))
 }
 
-fn called_by<'a>(value: &Value, tools: &'a [String]) -> Option<&'a str> {
+fn called_by<'a>(value: &Value, tools: &'a [ToolSpec]) -> Option<&'a str> {
     let mut wrapped = [
         &value["tool_calls"][0],
         &value["tool_call"],
@@ -168,32 +201,98 @@ fn called_by<'a>(value: &Value, tools: &'a [String]) -> Option<&'a str> {
             .chain(&["type", "id"])
             .any(|known| key == known)
     };
-    let is_call = ARGUMENT_KEYS.iter().any(|key| fields.contains_key(*key)) && fields.keys().all(is_part);
-    let tool = tools
+    let is_call = |tool: &&ToolSpec| {
+        let is_argument = |key: &String| !tool.schema["properties"][key].is_null();
+        if let Some(arguments) = value[&tool.name].as_object().filter(|_| fields.len() == 1) {
+            return arguments.keys().all(is_argument);
+        }
+        // The arguments are under one of the usual keys, or beside the name.
+        let mut others = fields.iter().filter(|(_, value)| **value != tool.name);
+        NAME_KEYS.iter().any(|key| value[key] == tool.name)
+            && others.any(|(key, _)| ARGUMENT_KEYS.contains(&key.as_str()) || is_argument(key))
+            && fields.keys().all(|key| is_part(key) || is_argument(key))
+    };
+    tools.iter().find(is_call).map(|tool| tool.name.as_str())
+}
+
+/// Returns the tool whose bare arguments a JSON object has. An answer may have the same fields, so it takes an announcement too,
+/// except for the distinctive arguments of `delegate`.
+fn announced_with<'a>(object: &str, before: &str, tools: &'a [ToolSpec]) -> Option<&'a str> {
+    let value: Value = serde_json::from_str(Some(object).filter(|text| text.ends_with('}'))?).ok()?;
+    let has_several = value.as_object()?.len() > 1;
+    let is_meant = |tool: &ToolSpec| {
+        let start = before.rfind(&tool.name.to_ascii_lowercase());
+        start.is_some_and(|start| is_announced(&before[..start + tool.name.len()]))
+            || has_several && (tool.name == DELEGATE || announces(last_prose_line(before)))
+    };
+    tools
         .iter()
-        .find(|tool| NAME_KEYS.iter().any(|key| value[key] == **tool));
-    tool.filter(|_| is_call).map(String::as_str)
+        .find(|tool| takes(tool, &value) && is_meant(tool))
+        .map(|tool| tool.name.as_str())
+}
+
+/// Whether an object has a tool's required arguments, and no unknown ones.
+fn takes(tool: &ToolSpec, value: &Value) -> bool {
+    let mut required = tool.schema["required"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str);
+    value.as_object().is_some_and(|fields| {
+        !fields.is_empty()
+            && fields.keys().all(|key| !tool.schema["properties"][key].is_null())
+            && required.all(|key| fields.contains_key(key))
+    })
 }
 
 /// Whether a text has nothing but punctuation and the markup of code blocks.
 fn is_blank(text: &str) -> bool {
     let mut words = text.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
-    words.all(|word| ["", "json", "python", "tool_call"].contains(&word))
+    words.all(|word| ["", "json", "python", "xml", "tool_call"].contains(&word))
 }
 
-fn is_blank_or_calls(text: &str, tools: &[String]) -> bool {
+fn is_blank_or_calls(text: &str, tools: &[ToolSpec]) -> bool {
     let next = text.trim_start_matches(|letter: char| letter.is_whitespace() || letter == ',');
-    is_blank(text) || call_at(next, tools, || true).0.is_some()
+    is_blank(text) || call_at(next, tools, &|| true).0.is_some()
+}
+
+fn is_in_code(before: &str) -> bool {
+    !before.matches('`').count().is_multiple_of(2)
+}
+
+/// Whether a call on lines of its own is only being shown. In doubt, JSON is not: a needless retry is better than a call as the result.
+fn is_discussed(before: &str, call: &str, after: &str) -> bool {
+    let introduction = last_prose_line(before);
+    if !call.starts_with('{') {
+        // Any program may have a function with the name of a tool.
+        return is_in_code(before) || !introduction.is_empty() && !announces(introduction);
+    }
+    let prose = if introduction.is_empty() && is_in_code(before) {
+        after
+    } else {
+        introduction
+    }
+    .to_lowercase();
+    !announces(introduction)
+        && prose
+            .split(|letter: char| !letter.is_alphabetic())
+            .any(|word| DISCUSSION.split(' ').any(|cue| cue == word))
+}
+
+fn last_prose_line(text: &str) -> &str {
+    text.lines().rfind(|line| !is_blank(line)).unwrap_or_default()
+}
+
+fn announces(prose: &str) -> bool {
+    ANNOUNCEMENTS.iter().any(|phrase| prose.contains(phrase))
+        && !prose.contains("an example")
+        && !prose.contains("explain")
 }
 
 /// Whether the last sentence of a text announces an action.
 fn is_announced(before: &str) -> bool {
-    let prose = before
-        .trim_end()
-        .trim_end_matches("json")
-        .trim_end_matches(|letter: char| !letter.is_alphanumeric());
-    let sentence = prose.rsplit(['.', '\n']).next().unwrap_or_default();
-    ANNOUNCEMENTS.iter().any(|phrase| sentence.contains(phrase))
+    let line = last_prose_line(before).trim_end();
+    announces(line.rsplit(". ").next().unwrap_or(line))
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 
 use anthill_bundle::roles::NotReady;
 use anthill_contracts::fault::AgentFailure;
+use anthill_contracts::id::ModelName;
 use anthill_contracts::job::bundle::RoleInput;
 use anthill_contracts::job::prompts::TaskWarning;
 use anthill_contracts::job::task::ReasonCode;
@@ -16,7 +17,7 @@ use minijinja::{Value, context};
 
 use super::draft::{Draft, Limits, Opening, first_turn};
 use super::history::History;
-use super::pages::{INPUT_STEP, Pager, lowered_limit};
+use super::pages::{INPUT_STEP, Pager, is_cut_result, lowered_limit};
 use super::turns::{self, Drafted, FenceNames, TurnWriter};
 use super::{Manifest, WorkOrder, compaction, signals};
 use crate::step_loop::{POST_ARTIFACT, Turn};
@@ -57,11 +58,19 @@ impl Prompts {
             opening,
             fence_names: FenceNames::default(),
         };
-        // A composer's role has a fixed procedure, and the offline model that runs it calls no such tool.
-        if may_page && prompts.opening.order.role.spec.compose.is_none() && prompts.omits_input() {
+        if may_page && prompts.can_read_omitted_input() && prompts.omits_input() {
             prompts.page_input();
         }
         Ok(prompts)
+    }
+
+    /// A composer ranks its input, which may have the findings of thousands of documents. Reading all of those would only run the
+    /// task out of steps. The offline extractor reads no pages.
+    fn can_read_omitted_input(&self) -> bool {
+        let order = &self.opening.order;
+        order.role.spec.compose.is_none()
+            || order.model.provider() != ModelName::default().provider()
+                && self.opening_tokens <= 2 * self.limits(&[], 0).material
     }
 
     fn omits_input(&self) -> bool {
@@ -134,6 +143,9 @@ impl Prompts {
         let (folded, later) = shown.split_at(start.map_or(0, |start| start + 1));
         let mut draft = Draft::new(&self.opening);
         draft.later = turns::draft(&order.earlier, &writer);
+        if start.is_some() && self.opening.pins_input() {
+            draft.shorten(self.limits(&[], 0));
+        }
         draft.later.extend(turns::draft(folded, &writer));
         let unread = draft.later.iter().filter(|drafted| drafted.is_unread);
         let limits = self.limits(
@@ -166,17 +178,17 @@ impl Prompts {
         let unread = pager
             .map(|pager| pager.unread(&self.writer(turns).pages))
             .unwrap_or_default();
-        let is_input_paged = pager.is_some_and(|pager| !pager.input.is_empty());
+        let lacks_input = match pager.filter(|pager| !pager.input.is_empty()) {
+            Some(pager) => unread.contains(&INPUT_STEP) || self.draft(turns).has_lost_page(pager),
+            None => self.omits_input(),
+        };
         let may_be_shortened =
             self.opening_tokens > self.limits(turns, 0).seen || turns.contains(&Turn::NewConversation);
         let warnings = [
-            (
-                TaskWarning::InputUnread,
-                unread.contains(&INPUT_STEP) || !is_input_paged && self.omits_input(),
-            ),
+            (TaskWarning::InputUnread, lacks_input),
             (
                 TaskWarning::ResultUnread,
-                unread.iter().any(|step| *step != INPUT_STEP),
+                unread.iter().any(|step| *step != INPUT_STEP) || turns.iter().any(is_cut_result),
             ),
             (
                 TaskWarning::ContextShortened,

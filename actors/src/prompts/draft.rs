@@ -18,7 +18,7 @@ use super::history::History;
 use super::pages::{INPUT_STEP, Pager};
 use super::turns::{self, Drafted};
 use super::{Manifest, Part, WorkOrder, body, fence, signals};
-use crate::plain::ROW;
+use crate::plain::{DOCUMENT, ROW};
 
 /// Tokens that a provider adds to a message for its frame.
 const MESSAGE_TOKENS: u64 = 4;
@@ -31,7 +31,7 @@ const RESULT_BYTES_MIN: usize = 256;
 
 /// Without this note, a small model answers from memory and invents its sources.
 const UNSEEN_DOCUMENTS: &str =
-    "\n\nThe documents are not in this message. Call your tools to find and read them before you answer.";
+    "\n\nYou have not seen the documents yet, so do not answer yet. Start with a tool call.";
 
 /// The parts that all requests of an agent start with.
 #[derive(Debug)]
@@ -50,6 +50,11 @@ pub(super) struct Opening {
 }
 
 impl Opening {
+    /// Whether later requests must keep all input of the first one, because no tool could bring it back.
+    pub(super) fn pins_input(&self) -> bool {
+        self.pager.is_none() && !self.order.material.pieces.is_empty() && !self.order.roles.is_v1()
+    }
+
     /// Returns how many bytes at the start of the first message other tasks have too: the goal, and in a map its instructions.
     fn shared_bytes(&self) -> usize {
         let order = &self.order;
@@ -82,6 +87,10 @@ pub(super) fn first_turn(
     let row = order.material.data.get(ROW).and_then(Json::as_object);
     let body = row.map_or_else(|| body::of(pieces, order.material.ranking), fence::cells);
     let contract = order.role.contract(order.takes_lessons);
+    let about = match order.material.words.get(DOCUMENT) {
+        Some(name) if !order.roles.is_v1() => format!("The document {name}"),
+        _ => order.roles.worded("Input to work on"),
+    };
     let common = context! {
         goal => order.goal.as_str(),
         params => Value::from(Serde(&order.params)),
@@ -93,7 +102,7 @@ pub(super) fn first_turn(
         signals_fence => fence::name(signals),
         lessons => order.takes_lessons,
         schema => contract.map(|contract| contract.schema.schema.to_string()),
-        about => order.roles.worded("Input to work on"),
+        about => about,
     };
     let words = context! { ..Value::from(Serde(&order.material.words)), ..common };
     match row {
@@ -268,8 +277,20 @@ impl<'a> Draft<'a> {
             || self.history.as_ref().is_some_and(|history| history.skipped > 0)
     }
 
+    /// Whether it lacks a page of which the model has written nothing down.
+    pub(super) fn has_lost_page(&self, pager: &Pager) -> bool {
+        let is_page =
+            |drafted: &Drafted| matches!(&drafted.message, Message::Tool { tool, .. } if tool == pager.name);
+        let is_note = |drafted: &Drafted| matches!(&drafted.message, Message::Assistant { text, tool_calls, .. } if !text.trim().is_empty() && !tool_calls.is_empty());
+        let mut unnoted = self.later.iter().rev().take_while(|drafted| !is_note(drafted));
+        unnoted.any(|drafted| drafted.left_out && is_page(drafted))
+    }
+
     /// The least important piece; the most important one is cut before it goes too.
     fn leave_out_piece(&mut self, excess: u64) -> u64 {
+        if self.folded > 0 && self.opening.pins_input() {
+            return 0;
+        }
         let order = &self.opening.order;
         let kept = self.kept.get_or_insert_with(|| Kept::of(order));
         let Some(least) = kept.ranking.pop() else {
@@ -338,6 +359,7 @@ impl<'a> Draft<'a> {
         let opening = self.opening;
         let order = &opening.order;
         if self.folded > 0 {
+            first.truncate(first.trim_end_matches(UNSEEN_DOCUMENTS).len());
             first.push_str(turns::RECAP);
         }
         let history = self.history.map(Cow::into_owned);

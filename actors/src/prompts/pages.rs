@@ -11,6 +11,7 @@ use anthill_contracts::id::ModelName;
 use anthill_contracts::job::bundle::CLAIM_TOOL;
 use anthill_contracts::job::conversation::CONVERSATION_TOOLS;
 use anthill_contracts::job::wait::EXPAND;
+use anthill_contracts::job::workspace::BASH;
 use anthill_contracts::ports::model::Models;
 use anthill_contracts::ports::tool::{EffectClass, ToolCall, ToolOutput, ToolSpec};
 use anthill_text::share::fair_share;
@@ -28,6 +29,10 @@ const PAGE_BYTES_MIN: usize = 512;
 /// The step number that stands for the input that the first message had no room for.
 pub(super) const INPUT_STEP: u64 = 0;
 
+/// Precedes each offer of a page. The model's own text stays in the prompt when the pages are left out.
+pub(super) const TAKE_NOTES: &str =
+    "\n[This page may be removed as you read on, so write down what you need from it.]";
+
 /// Returns the largest prompt that leaves room in a model's window for its answer, and for an error in the estimate of its tokens.
 pub fn prompt_tokens_max(models: &dyn Models, model: &ModelName, answer_tokens_max: u32) -> Option<u32> {
     let window = models.provider(model).ok()?.context_tokens(model)?;
@@ -37,7 +42,7 @@ pub fn prompt_tokens_max(models: &dyn Models, model: &ModelName, answer_tokens_m
 /// The tool with which an agent reads on.
 #[derive(Debug)]
 pub(super) struct Pager {
-    name: &'static str,
+    pub(super) name: &'static str,
     /// Whether the role lists `expand` itself, and so may read the steps of its subtasks too.
     is_listed: bool,
     /// The input that the first message has no room for.
@@ -204,6 +209,12 @@ pub(super) struct Page {
     pub(super) shown: Range<usize>,
     /// The length of the whole result.
     pub(super) total: usize,
+}
+
+/// Whether a turn is a result that was cut before it was recorded, so that no page has the rest.
+pub(super) fn is_cut_result(turn: &Turn) -> bool {
+    matches!(turn, Turn::Tool { call, output, .. }
+        if output.text.ends_with("is too long to keep]") || call.tool == BASH && output.text.contains("\n[cut: "))
 }
 
 /// Returns the limit that a provider's latest rejection has led to.

@@ -42,7 +42,7 @@ fn line(exposure: &Exposure, roles: &Roles) -> Option<String> {
     let words = match &exposure.body {
         SignalBody::Text { text } => lesson_line(text),
         SignalBody::Action { schema, args } if schema == GUARD_SCHEMA => {
-            format!("tool calls that fit {args}")
+            format!("{}{args}", roles.worded("avoid tool calls that match "))
         }
         // Others are carried out by programs, or told apart from the rest.
         SignalBody::Action { .. } => return None,

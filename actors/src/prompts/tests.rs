@@ -8,6 +8,7 @@ use anthill_brief::limits::Limits;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::job::artifact::body_of;
 use anthill_contracts::job::budget::Amount;
+use anthill_contracts::job::bundle::{Bundle, Run};
 use anthill_contracts::job::coverage::Coverage;
 use anthill_contracts::job::document::{DocumentSlice, Passage, Place, Structure};
 use anthill_contracts::job::plan::Item;
@@ -15,8 +16,9 @@ use anthill_contracts::job::prompts::PromptVersion;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::model::{Counted, Message, ModelReply, StopReason, Usage};
 use anthill_contracts::ports::native::TaskView;
+use anthill_contracts::ports::program::Program;
 use anthill_contracts::ports::tool::{
-    EffectClass, HttpCall, HttpMethod, OwnTool, Repeats, ToolCall, ToolOutput, ToolRun,
+    EffectClass, HttpCall, HttpMethod, OwnTool, Repeats, ToolCall, ToolOutput, ToolRun, WriteOutcome,
 };
 use serde_json::{Value, json};
 
@@ -303,6 +305,47 @@ fn the_first_version_of_the_planners_prompt_never_changes() {
         page(&request(&order, &[])),
         include_str!("../../../tests/golden/prompts/v1/planner.txt")
     );
+}
+
+#[test]
+fn only_the_work_of_models_depends_on_the_version_of_the_prompts() {
+    let mut bundle = Bundle::clone(roles().bundle());
+    Arc::make_mut(bundle.roles.get_mut("reader").expect("a role")).run =
+        Run::Program(Program::new(vec!["cat".to_owned()]));
+    let current = Arc::new(roles().with_bundle(bundle).expect("a valid bundle"));
+    let first = current.as_of(PromptVersion::V1);
+    let is_reused =
+        |name| current.get(name).map(|role| role.digest) == first.get(name).map(|role| role.digest);
+    assert_eq!([is_reused("reader"), is_reused("writer")], [true, false]);
+}
+
+#[test]
+fn a_failed_write_has_the_wording_of_its_version_and_the_receivers_own_text() {
+    let failed = |start| WriteOutcome::NoEffect(format!("{start} 404: cannot connect to the server"));
+    let current = "the server responded with status";
+    for (version, start) in [
+        (PromptVersion::V1, "it was answered with"),
+        (PromptVersion::V2, current),
+    ] {
+        assert_eq!(
+            v1::restore_outcome(&roles().as_of(version), failed(current)),
+            failed(start)
+        );
+    }
+}
+
+#[test]
+fn a_retry_without_tools_keeps_all_input() {
+    let order = WorkOrder {
+        context_tokens_max: u32::try_from(manifest(&reading(), &[]).tokens()).expect("the prompt is small"),
+        ..reading()
+    };
+    let turns = [
+        reply(&"Wrong. ".repeat(200), vec![]),
+        rejected(),
+        Turn::NewConversation,
+    ];
+    assert_eq!(left(&request(&order, &turns), "passages").len(), passages().len());
 }
 
 #[test]

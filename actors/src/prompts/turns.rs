@@ -5,14 +5,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use anthill_bundle::roles::Roles;
 use anthill_contracts::job::artifact::Violation;
+use anthill_contracts::job::conversation::DEFERRED;
 use anthill_contracts::job::document::Passage;
-use anthill_contracts::ports::model::{Message, ModelReply};
+use anthill_contracts::ports::model::{Message, ModelReply, ModelRequest};
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput, ToolRun, json_bytes};
 use anthill_text::line::shortened;
 use minijinja::{Value, context};
 
-use super::pages::{Pager, Pages};
+use super::pages::{Pager, Pages, TAKE_NOTES};
 use super::{Turn, fence};
+use crate::answer::written_calls;
 
 /// Most flaws that a model is told of at once.
 const FLAWS_MAX: usize = 24;
@@ -25,6 +27,10 @@ const DETAIL_CHARS_MAX: usize = 2000;
 
 /// What an agent is told whose searches find nothing new.
 const ENOUGH: &str = "Your recent searches found nothing new, so make no more tool calls. Answer with what you have, and say what you could not find.";
+
+/// Replaces the recorded result of a chat's tool, after which a small model does not know that it still owes a reply.
+const ACCEPTED: &str =
+    "Accepted. It takes effect when this turn ends. Continue, and finish with a reply to the user.";
 
 /// Introduces the turns of earlier conversations in the first message of a new one.
 pub(super) const RECAP: &str =
@@ -178,6 +184,12 @@ pub(super) fn draft(turns: &[Turn], writer: &TurnWriter<'_>) -> Vec<Drafted> {
     drafted
 }
 
+/// Whether a request is the first of a new conversation. In a chat, the history precedes its recap.
+pub(crate) fn starts_new_conversation(request: &ModelRequest) -> bool {
+    request.hints.folded_messages > 0
+        && matches!(request.messages.last(), Some(Message::User { text, .. }) if text.contains(RECAP))
+}
+
 /// Appends a message of an earlier conversation to the first message of a new one.
 pub(super) fn recount(message: &Message, first: &mut String) {
     match message {
@@ -229,6 +241,7 @@ impl TurnWriter<'_> {
         let mut text = match own.map(|tool| &tool.run) {
             // A skill is the bundle's own instructions.
             Some(ToolRun::SkillText(_)) if !is_v1 => shown.to_owned(),
+            None if !is_v1 && shown == DEFERRED => ACCEPTED.to_owned(),
             _ => fence::wrap_in(&self.names.of(output), shown),
         };
         if !output.ok {
@@ -249,7 +262,9 @@ impl TurnWriter<'_> {
                 pager.call(page.step, end)
             )
         });
-        text.push_str(&read_on);
+        if unfinished.is_some() {
+            text.extend([TAKE_NOTES, &read_on]);
+        }
         let has_written = output.ok && own.is_some_and(|tool| tool.effect.writes());
         let advice = match (page, has_written) {
             (Some((pager, page)), _) => {
@@ -288,6 +303,12 @@ impl TurnWriter<'_> {
 }
 
 fn rejection(violations: &[Violation], roles: &Roles) -> Message {
+    // The usual note asks for an answer in the same format, so the model would write the call out again.
+    if let [only] = violations
+        && written_calls::failure(only).is_some()
+    {
+        return Message::user(&only.detail);
+    }
     let mut flaws: Vec<String> = violations
         .iter()
         .take(FLAWS_MAX)

@@ -2,7 +2,7 @@
 
 use anthill_bundle::roles::Roles;
 use anthill_contracts::job::artifact::Violation;
-use anthill_contracts::ports::tool::ToolOutput;
+use anthill_contracts::ports::tool::{ToolOutput, WriteOutcome};
 
 /// The sizes at which that version cuts the result of a bundle's tool that reads, and any result that the lead returns.
 const READ_BYTES_MAX: usize = 24 * 1024;
@@ -12,13 +12,10 @@ pub(crate) const RETURNED_BYTES_MAX: usize = 16 * 1024;
 pub(crate) fn restore_output(roles: &Roles, tool: &str, is_for_model: bool, output: &mut ToolOutput) {
     let text = &mut output.text;
     let is_own = roles.own_tools().tools.contains_key(tool);
-    if !output.ok {
-        // What follows the first colon in the failure of a bundle's tool is that tool's own text.
-        let end = text
-            .find(": ")
-            .filter(|_| is_own)
-            .map_or(text.len(), |colon| colon + 2);
-        text.replace_range(..end, &roles.worded(&text[..end]));
+    if !output.ok && is_own {
+        restore_failure(roles, text);
+    } else if !output.ok {
+        *text = roles.worded(std::mem::take(text));
     } else if !is_own {
         // Only the marker at the end is the runtime's own text.
         if let Some(start) = text.rfind("[cut: ") {
@@ -34,6 +31,25 @@ pub(crate) fn restore_output(roles: &Roles, tool: &str, is_for_model: bool, outp
         text.replace_range(end.., &marker);
         output.truncated = true;
     }
+}
+
+/// Converts the outcome of a write that the executor has sent.
+pub(crate) fn restore_outcome(roles: &Roles, mut outcome: WriteOutcome) -> WriteOutcome {
+    if let WriteOutcome::NoEffect(text)
+    | WriteOutcome::NotSent(text)
+    | WriteOutcome::Unknown(text)
+    | WriteOutcome::Later { detail: text, .. } = &mut outcome
+    {
+        restore_failure(roles, text);
+    }
+    outcome
+}
+
+/// What follows the first colon in the failure of a bundle's tool is that tool's own text.
+fn restore_failure(roles: &Roles, text: &mut String) {
+    let failure = text.trim_start_matches("the probe failed: ");
+    let end = text.len() - failure.split_once(": ").map_or(0, |(_, own)| own.len());
+    text.replace_range(..end, &roles.worded(&text[..end]));
 }
 
 /// Returns violations in the words of a job's version.

@@ -28,6 +28,7 @@ use super::state::{AgentMessage, AgentState, ModelCall, Stage, json_blob};
 use crate::agent::{AgentEvent, AgentFailure};
 use crate::gate::{BrokenOff, Gate};
 use crate::program_loop::StoredReply;
+use crate::prompts::starts_new_conversation;
 use crate::step_loop::{Asks as _, LoopInput, LoopStep};
 
 impl AgentState {
@@ -314,7 +315,7 @@ pub(super) fn details_of(request: &ModelRequest, reply: &ModelReply) -> Option<B
     let details = CallDetails {
         billing: reply.billing,
         warnings: reply.warnings.clone(),
-        new_conversation: request.starts_new_conversation(),
+        new_conversation: starts_new_conversation(request),
         mismatch: None,
         arrival: None,
         of_program: false,

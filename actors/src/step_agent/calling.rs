@@ -315,7 +315,10 @@ impl Caller {
                 let call = edited(&intent.call, edit.as_deref());
                 self.ports.gate.trusted().await;
                 let outcome = match &self.program {
-                    None => self.ports.executor.write(context, call, step).await,
+                    None => v1::restore_outcome(
+                        &self.ports.roles,
+                        self.ports.executor.write(context, call, step).await,
+                    ),
                     Some(agent) => {
                         let (output, had_inner_requests) = run_in_program(agent, key, call).await;
                         // The lead follows one write of a task at a time, which may have been one within this.

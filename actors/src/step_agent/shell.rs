@@ -276,13 +276,13 @@ impl AgentState {
         // An answer that fits counts however it ended; one that does not is asked for again only where that may help.
         let spec = &self.arguments.spec;
         let cut_off = ending.failure(spec.work.answer_tokens_max);
-        let misfits = match &self.stage {
-            Stage::Preparing | Stage::Running(_) => 0,
-            Stage::Working(machine) => machine.misfits(),
+        let (misfits, written) = match &self.stage {
+            Stage::Preparing | Stage::Running(_) => (0, 0),
+            Stage::Working(machine) => (machine.misfits(), machine.written_calls()),
         };
         if let Some(failure) = flaws.first().and_then(written_calls::failure) {
             // The model is asked again even if the role allows no revisions, because it has not answered yet.
-            return match cut_off.or((misfits >= self.arguments.rounds_max.clamp(1, 2)).then_some(failure)) {
+            return match cut_off.or((written >= self.arguments.rounds_max.clamp(1, 2)).then_some(failure)) {
                 Some(failure) => self.say_last(AgentEvent::Failed { failure }).map(|()| None),
                 None => Ok(self.advance(LoopInput::Misfit(flaws))),
             };

@@ -53,7 +53,6 @@ impl Ending {
     pub(super) fn answer_of(reply: &ModelReply) -> String {
         match reply.stop {
             StopReason::Failed | StopReason::SchemaFailure => String::new(),
-            _ if reply.is_too_long() => String::new(),
             _ => reply.text.clone(),
         }
     }
@@ -138,8 +137,8 @@ fn cut(tokens_out: Option<u64>, thoughts_only: bool, answer_tokens_max: u32) -> 
     };
     match tokens_out {
         Some(tokens) if tokens > 0 && !is_at_limit(tokens, answer_tokens_max) => format!(
-            "{what} after {tokens} tokens, although `work.answer_tokens_max` allows {answer_tokens_max}: a \
-             server limit, such as its context size, is lower"
+            "{what} after {tokens} tokens, although `work.answer_tokens_max` allows {answer_tokens_max}: the \
+             model's `output_tokens_max` or a server limit, such as its context size, is lower"
         ),
         _ => format!("{what}; raise `work.answer_tokens_max`, which is {answer_tokens_max}"),
     }

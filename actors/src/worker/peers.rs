@@ -11,10 +11,10 @@ use anthill_contracts::job::shape::Part;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_text::line::shortened;
 
-use crate::prompts::fence;
+use crate::prompts::{fence, prompt_tokens_max};
 use crate::step_agent::AgentPorts;
 
-/// The bytes of a statement that a peer is shown even if the prompt has no room for them.
+/// The bytes of a statement that a peer is shown even above the job's context limit, if the model's window has room.
 const STATEMENT_BYTES_MAX: usize = 16 * 1024;
 
 /// The line that separates a collapsed debate from its result.
@@ -80,8 +80,16 @@ pub(super) async fn instruct(
         _ => ports.roles.worded("Look for errors in these statements, and name them if your answer format allows it. Then give your own best answer."),
     };
     // The statements share three quarters of the prompt, at four bytes for a token.
-    let share = 3 * spec.work.context_tokens_max as usize / peers.statements.len().max(1);
-    let bytes_max = STATEMENT_BYTES_MAX.max(if ports.roles.is_v1() { 0 } else { share });
+    let window = prompt_tokens_max(&*ports.models, &spec.model, spec.work.answer_tokens_max);
+    let share = |tokens: u32| 3 * tokens as usize / peers.statements.len().max(1);
+    let bytes_max = if ports.roles.is_v1() {
+        STATEMENT_BYTES_MAX
+    } else {
+        let room = window.map_or(usize::MAX, share);
+        share(spec.work.context_tokens_max)
+            .max(STATEMENT_BYTES_MAX)
+            .min(room)
+    };
     let mut is_cut = false;
     let mut lines: Vec<String> = node.instructions.iter().cloned().collect();
     for Statement {

@@ -8,6 +8,8 @@ use anthill_contracts::ports::sources::{SourceError, Sources};
 use anthill_text::word;
 use serde_json::{Map, Value};
 
+use crate::Contract;
+
 /// The name of [`Quotes`] in bundles.
 pub const QUOTES: &str = "quotes";
 
@@ -23,8 +25,8 @@ const ADMISSIONS: [&str; 6] = [
     "no answer",
     "i could not find",
     "i did not find",
-    "the documents do not",
-    "the document does not",
+    "the documents do not say",
+    "the document does not say",
 ];
 
 /// Holds every quotation of the work to its document: each object with a text `quote`, and the path of the document in
@@ -92,22 +94,36 @@ impl Check for Answers {
 }
 
 /// Rejects an answer without quotations that follows one whose quotations were wrong, unless it claims nothing.
-pub fn reject_dropped_evidence(body: &[u8]) -> Option<Verdict> {
+pub fn reject_dropped_evidence(body: &[u8], contract: Option<&Contract>) -> Option<Verdict> {
     let body: Value = serde_json::from_slice(body).unwrap_or_default();
-    let is_empty =
-        |value: &Value| [Value::Null, "".into(), false.into(), Value::Array(Vec::new())].contains(value);
-    let admits = |value: &Value| {
-        let text = value.as_str().unwrap_or_default().trim_start().to_lowercase();
-        ADMISSIONS.iter().any(|phrase| text.starts_with(phrase))
-    };
-    let values = match &body {
-        Value::Object(fields) => fields.values().collect(),
-        other => vec![other],
-    };
-    let claims_nothing = values.iter().copied().all(is_empty) || values.iter().copied().any(admits);
+    let schema = contract.map_or_else(String::new, |contract| contract.schema.schema.to_string());
+    let values = stated_values(&body);
+    let admits = |value: &&Value| value.as_str().is_some_and(is_admission);
+    // A schema can force a number or a label on an answer that has found nothing.
+    let is_forced = |value: &Value| !value.is_string() || schema.contains(&value.to_string());
+    let claims_nothing = values.is_empty()
+        || values.iter().any(admits) && values.iter().all(|value| admits(value) || is_forced(value));
     let detail = "the answer has no quotation: support it with text copied exactly from a document. If the documents do not \
-                  support an answer, answer \"Not found\" instead";
+                  support an answer, give no quotation and write only \"Not found\" in each other text field";
     (!claims_nothing).then(|| rejected(ReasonCode::QuoteNotFound, detail.to_owned()))
+}
+
+/// Returns the scalars of an answer, at any depth, except for empty ones.
+fn stated_values(value: &Value) -> Vec<&Value> {
+    match value {
+        Value::Object(fields) => fields.values().flat_map(stated_values).collect(),
+        Value::Array(items) => items.iter().flat_map(stated_values).collect(),
+        Value::Null | Value::Bool(false) => Vec::new(),
+        Value::String(text) if text.trim().is_empty() => Vec::new(),
+        _ => vec![value],
+    }
+}
+
+/// Whether a text says that nothing was found, with no second clause that could claim something.
+fn is_admission(text: &str) -> bool {
+    let text = text.trim().trim_end_matches('.').to_lowercase().replace('_', " ");
+    let breaks = [". ", ",", ";", ":", "(", "\n", " - ", "–", "—", " but "];
+    ADMISSIONS.iter().any(|phrase| text.starts_with(phrase)) && !breaks.iter().any(|mark| text.contains(mark))
 }
 
 /// Every object with a quotation, in the order of the work.

@@ -205,6 +205,19 @@ pub(crate) fn flaws(slot: Slot, text: &str, more: &BTreeSet<&str>) -> Vec<Templa
         .collect()
 }
 
+/// Finds a fragment that a system prompt includes although it lacks that fragment's variables.
+pub(crate) fn misplaced_fragment(text: &str) -> Option<TemplateFlaw> {
+    text.lines().enumerate().find_map(|(index, line)| {
+        let line = line.replace('\'', "\"");
+        let mut names = ["signals", "failures", "rejected", "user"].into_iter();
+        let name = names.find(|name| line.contains("{%") && line.contains(&format!("include \"{name}\"")))?;
+        Some(TemplateFlaw {
+            line: index + 1,
+            message: format!("the fragment `{name}` fails in a system prompt, which lacks its variables"),
+        })
+    })
+}
+
 /// Whether a first turn names what was learned, by itself or by a part that it includes.
 pub(crate) fn shows_signals(text: &str) -> bool {
     const SIGNALS: &str = "signals";

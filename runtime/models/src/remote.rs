@@ -207,6 +207,11 @@ fn capped_limit(request: &ModelRequest, options: &ModelOptions) -> u32 {
     caps.fold(request.answer_tokens_max, u32::min)
 }
 
+/// A role without tools gets `expand` for long input. It still runs on a server that takes none, with a warning.
+fn rejects_paging(request: &ModelRequest, error: &str) -> bool {
+    error.contains("tool") && matches!(&request.tools[..], [tool] if tool.name == EXPAND)
+}
+
 impl Provider for Remote {
     fn worst_case(&self, request: &ModelRequest) -> WorstCase {
         let facts = self.catalog.facts(&request.model);
@@ -266,11 +271,7 @@ impl Provider for Remote {
                 deltas = self.warm_ups.wait(&request, self.clock.mono(), deltas).await;
             }
             let mut reply = match Tries::new(self, &request, &facts, &*turns).run(&deltas).await {
-                // A role without tools gets `expand` for long input. It still runs on a server that takes none, with a warning.
-                Err(ModelError::Refused { detail, .. })
-                    if detail.contains("tool")
-                        && matches!(&request.tools[..], [tool] if tool.name == EXPAND) =>
-                {
+                Err(ModelError::Refused { detail, .. }) if rejects_paging(&request, &detail) => {
                     Arc::make_mut(&mut request).tools.clear();
                     Tries::new(self, &request, &facts, &*turns).run(&deltas).await?
                 }

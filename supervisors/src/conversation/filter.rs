@@ -2,17 +2,19 @@
 //!
 //! A rejected message is removed from later prompts. If the rejections go on, either each new message is at fault or something
 //! earlier is. So earlier turns are only hidden, more of them each time, until a turn passes. The next turn shows them again, and they
-//! are removed for good only if that one is rejected too.
+//! stay hidden only if that one is rejected too.
 
-use anthill_contracts::job::conversation::{PastTurn, TurnContext};
-use anthill_contracts::job::status::JobStatus;
+use std::collections::{BTreeMap, BTreeSet};
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::job::conversation::{PastTurn, Reminder, TurnContext};
 use serde::{Deserialize, Serialize};
 
 const REMOVED: &str = "[A message was removed here after the model's provider rejected a request.]";
 const HIDDEN: &str = "[A message is hidden here, because the model's provider may reject it.]";
 
-/// After this many rejections in a row, prompts lack the arguments of the rejected turns' calls; an answered turn; the notes and the
-/// summary.
+/// After this many rejections in a row, prompts lack the arguments of the rejected turns' calls; an answered turn; the notes, the texts
+/// of reminders and the summary.
 const HIDES_ARGUMENTS: usize = 2;
 const HIDES_TURNS: usize = 3;
 const HIDES_RECORDS: usize = 4;
@@ -23,8 +25,9 @@ pub(super) struct FilterState {
     rejections: usize,
     /// The number of rejections before the latest turn, if that passed with something hidden.
     passed_after: Option<usize>,
-    /// Whether the notes have turned out to be a cause. They belong to the user, so they stay stored.
-    hides_notes: bool,
+    /// The hashes of the notes and reminders that stay hidden. They belong to the user, so they stay stored.
+    #[serde(default)]
+    suspects: BTreeSet<Digest>,
 }
 
 impl FilterState {
@@ -34,26 +37,38 @@ impl FilterState {
 
     /// Leaves out of a job's context what is suspected. A summary replaces its turns, so none is hidden from it.
     pub(super) fn apply(&self, context: &mut TurnContext, is_turn: bool) {
-        if self.hides_notes {
-            context.notes.clear();
+        let hides_all = is_turn && self.rejections >= HIDES_RECORDS;
+        let is_suspect = |text: &str| hides_all || self.suspects.contains(&Digest::of(text.as_bytes()));
+        if context.notes.extract_if(.., |_, text| is_suspect(text)).count() > 0 {
+            context.notes.insert("hidden".to_owned(), HIDDEN.to_owned());
+        }
+        for reminder in context
+            .reminders
+            .values_mut()
+            .filter(|reminder| is_suspect(&reminder.text))
+        {
+            HIDDEN.clone_into(&mut reminder.text);
         }
         if is_turn && self.rejections >= HIDES_ARGUMENTS {
-            leave_out(context, self.rejections, 0, HIDDEN);
+            leave_out(context, self.rejections, 0);
         }
     }
 
-    /// Records the end of the last turn of the history.
-    pub(super) fn record(&mut self, context: &mut TurnContext, status: JobStatus, is_filtered: bool) {
-        let passed_after = self.passed_after.take();
-        if !is_filtered {
-            let rejections = std::mem::take(&mut self.rejections);
-            let has_passed = status == JobStatus::Succeeded && rejections >= HIDES_ARGUMENTS;
-            self.passed_after = has_passed.then_some(rejections);
-            return;
-        }
-        if let Some(rejections) = passed_after {
-            leave_out(context, rejections, 2, REMOVED);
-            self.hides_notes |= rejections >= HIDES_RECORDS;
+    pub(super) fn record_success(&mut self) {
+        let rejections = std::mem::take(&mut self.rejections);
+        self.passed_after = (rejections >= HIDES_ARGUMENTS).then_some(rejections);
+    }
+
+    /// Records that the last turn of the history was rejected, which ran with the context `shown`.
+    pub(super) fn record_rejection(&mut self, context: &mut TurnContext, shown: Option<&TurnContext>) {
+        if let Some(rejections) = self.passed_after.take() {
+            leave_out(context, rejections, 2);
+            let records = shown
+                .filter(|_| rejections >= HIDES_RECORDS)
+                .into_iter()
+                .flat_map(record_texts);
+            self.suspects
+                .extend(records.map(|text| Digest::of(text.as_bytes())));
         }
         self.rejections += 1;
         if let Some(last) = context.history.last_mut() {
@@ -62,13 +77,34 @@ impl FilterState {
     }
 }
 
-/// Whether a turn runs without some of the answered turns before it.
+/// Returns the reminders after a turn, with the texts that were hidden from it.
+pub(super) fn restore_reminders(
+    mut after: BTreeMap<String, Reminder>,
+    before: &TurnContext,
+) -> BTreeMap<String, Reminder> {
+    for (name, stored) in &before.reminders {
+        if let Some(reminder) = after.get_mut(name).filter(|reminder| reminder.text == HIDDEN) {
+            reminder.text.clone_from(&stored.text);
+        }
+    }
+    after
+}
+
+/// Whether a turn runs without some of the answered turns, notes or reminders.
 pub fn hides_turns(context: &TurnContext) -> bool {
     context.history.iter().any(|turn| turn.message == HIDDEN)
+        || record_texts(context).any(|text| text == HIDDEN)
+}
+
+fn record_texts(context: &TurnContext) -> impl Iterator<Item = &String> {
+    context
+        .notes
+        .values()
+        .chain(context.reminders.values().map(|reminder| &reminder.text))
 }
 
 /// Leaves out what this many rejections make suspect, which ends before the `kept` latest turns.
-fn leave_out(context: &mut TurnContext, rejections: usize, kept: usize, note: &str) {
+fn leave_out(context: &mut TurnContext, rejections: usize, kept: usize) {
     let answered = rejections
         .checked_sub(HIDES_TURNS)
         .map_or(0, |doublings| 1 << doublings.min(16));
@@ -80,12 +116,11 @@ fn leave_out(context: &mut TurnContext, rejections: usize, kept: usize, note: &s
         .take(rejections + answered)
     {
         if turn.message != REMOVED {
-            replace(turn, note);
+            replace(turn, HIDDEN);
         }
         turn.calls.iter_mut().for_each(|call| call.arguments.clear());
     }
     if rejections >= HIDES_RECORDS {
-        context.notes.clear();
         context.summary.clear();
     }
 }
@@ -93,6 +128,6 @@ fn leave_out(context: &mut TurnContext, rejections: usize, kept: usize, note: &s
 /// The turn's calls stay, so that the agent repeats no write.
 fn replace(turn: &mut PastTurn, note: &str) {
     note.clone_into(&mut turn.message);
-    "[No reply]".clone_into(&mut turn.reply);
+    "[Omitted]".clone_into(&mut turn.reply);
     turn.calls.iter_mut().for_each(|call| call.result.clear());
 }

@@ -52,6 +52,7 @@ impl Node {
         // Five eighths of a prompt, at four bytes for a token.
         let bytes = self
             .prompt_tokens_max(&spec, roles)
+            .filter(|_| !roles.is_v1())
             .map(|tokens| (u64::from(tokens) * 5 / 2).max(CHUNK_BYTES_MIN));
         if let Some(bytes) = bytes.filter(|bytes| *bytes < spec.work.chunk_bytes && !spec.inputs.is_empty()) {
             Arc::make_mut(&mut spec).work.chunk_bytes = bytes;

@@ -86,7 +86,7 @@ fn open_jobs_send_the_requests_that_their_release_sent_and_forks_repeat_none() {
         resume_and_fork(&served, &model);
         let request = next_turn(&served, &model, "And now?");
         assert!(
-            request.contains("Delft") && request.contains("[Current time"),
+            request.contains("Delft") && request.contains("It is now "),
             "{request}"
         );
     }
@@ -102,9 +102,9 @@ fn a_cluster_does_the_same_and_starts_jobs_on_new_prompts_once_it_is_finalized()
     let mut cluster = Cluster::start(&url, 0, "");
     let served = cluster.add(place, &config);
     resume_and_fork(served, &model);
-    assert!(!next_turn(served, &model, "And now?").contains("[Current time"));
+    assert!(!next_turn(served, &model, "And now?").contains("It is now "));
     served.place.run(["node", "finalize"]).ok();
-    assert!(next_turn(served, &model, "And then?").contains("[Current time"));
+    assert!(next_turn(served, &model, "And then?").contains("It is now "));
 }
 
 /// The jobs of the first release have no stored bundle, so their forks run on the current one.

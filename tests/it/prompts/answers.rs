@@ -124,7 +124,11 @@ fn an_answer_without_a_quotation_is_flagged_and_cannot_replace_a_rejected_one() 
     let bare = json!({ "answer": "Satellites, which are not found in bees.", "evidence": [] });
     let listed = json!({ "evidence": [{ "path": "ants.md", "quote": ["Ants use satellites."] }] });
     let honest = json!({ "answer": "Not found.", "evidence": [] });
+    let hedged = json!({ "answer": "Not found. Ants use satellites.", "evidence": [] });
+    let unsourced = json!({ "answer": "Satellites", "evidence": "Not found" });
     for (answers, succeeds, is_flagged) in [
+        (vec![invented.clone(), hedged], false, false),
+        (vec![invented.clone(), unsourced], false, false),
         (vec![bare.clone()], true, true),
         (vec![listed], false, false),
         (vec![invented.clone(), bare.clone()], false, false),
@@ -160,7 +164,9 @@ fn a_written_call_is_asked_for_again_and_then_fails_with_its_cause() {
     ] {
         let project = Project::new(move |read| match () {
             () if read.has("KEY-stock") => Act::say(json!({ "found": read.keys() })),
-            () if learns && read.has("written as text") => Act::Call(vec![("stock", json!({}))]),
+            () if learns && read.has("written as text") && !read.has("same format") => {
+                Act::Call(vec![("stock", json!({}))])
+            }
             () => Act::say(json!({ "name": "stock", "arguments": {} })),
         });
         project.role(
@@ -185,11 +191,76 @@ fn a_written_call_is_asked_for_again_and_then_fails_with_its_cause() {
 }
 
 #[test]
+fn a_model_that_needs_a_reminder_for_every_call_finishes() {
+    let tools = ["one", "two", "three", "four"];
+    let project = Project::new(move |read| match tools.get(read.keys().len()) {
+        None => read.list_keys(),
+        Some(tool) if read.has(&format!("Call `{tool}` again")) => Act::Call(vec![(*tool, json!({}))]),
+        Some(tool) => Act::say(json!({ "name": tool, "arguments": {} })),
+    });
+    project.role(
+        "clerk",
+        &format!("tools: {tools:?}\nanthill: {{input: none}}"),
+        "Look it up.",
+    );
+    for tool in tools {
+        project.tool(tool, &format!("KEY-{tool}"));
+    }
+    project.run(&[]).ok();
+    assert_eq!(project.result().matches("KEY-").count(), 4);
+}
+
+#[test]
 fn the_doctor_reports_a_server_that_returns_calls_as_text() {
     let project =
         Project::new(|_| Act::say("<tool_call>\n{\"name\": \"report\", \"arguments\": {}}\n</tool_call>"));
     let printed = project.place.run(["doctor"].iter().chain(&super::MODEL)).stdout();
     assert!(printed.contains("came back as text"), "{printed}");
+}
+
+#[test]
+fn the_doctor_warns_until_the_window_is_known() {
+    let project = Project::new(|_| Act::Call(vec![("report", json!({ "ok": true }))]));
+    let doctor = || project.place.run(["doctor"].iter().chain(&super::MODEL)).stdout();
+    assert!(doctor().contains("`context_tokens`"));
+    project.set_window(8192);
+    assert!(!doctor().contains("`context_tokens`"));
+}
+
+#[test]
+fn not_found_stays_possible_where_the_schema_requires_a_label_and_a_number() {
+    let answer = |text, sources| json!({ "answer": text, "certainty": "low", "year": 0, "sources": sources });
+    let project = quoting(vec![
+        answer(
+            "Satellites.",
+            json!([{ "path": "ants.md", "quote": "Ants use satellites." }]),
+        ),
+        answer("Not found in the documents.", json!([])),
+    ]);
+    let fields = "{answer: string, certainty: [low, high], year: integer, sources: {type: array}}";
+    project.role(
+        "researcher",
+        &format!("tools: []\nanthill: {{input: inputs, fields: {fields}, checks: [quotes]}}"),
+        "Answer.",
+    );
+    project.run(&["--input", "in"]).ok();
+    assert!(project.result().contains("Not found") && project.warnings().contains("no quotation"));
+}
+
+#[test]
+fn a_bundle_check_warns_of_a_prompt_or_a_check_that_would_fail() {
+    let project = quoting(Vec::new());
+    project.role(
+        "researcher",
+        "anthill: {checks: [quotes]}",
+        "{% include 'signals' %}",
+    );
+    let checked = project.place.run(["bundle", "check", "b"]);
+    let printed = checked.ok() + &checked.stderr();
+    assert!(
+        printed.contains("not JSON") && printed.contains("`signals` fails"),
+        "{printed}"
+    );
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use anthill_kit::cli::Workplace;
 use anthill_kit::model_server::{ModelServer, ToolAsk};
 use anthill_kit::reading_model::Act;
+use anthill_kit::served::Served;
 use serde_json::json;
 
 use super::{Project, report};
@@ -50,12 +51,14 @@ fn a_chat_recovers_if_the_filter_rejects_an_earlier_reply() {
 fn assert_recovers(project: &Project) {
     let first = project.chat("b", "Who am I?");
     assert!(
-        first.stderr().contains("earlier turns were left out"),
+        first.stderr().contains("earlier turns or notes were left out"),
         "{}",
         first.stderr()
     );
     assert!(project.chat("b", "Again?").stderr().contains("content filter"));
-    assert_eq!(project.chat("b", "One.\nTwo.").ok().matches("Found:").count(), 2);
+    let later = project.chat("b", "One.\nTwo.");
+    assert_eq!(later.ok().matches("Found:").count(), 2);
+    assert_eq!(later.stderr().matches("were left out").count(), 2);
 }
 
 #[test]
@@ -68,6 +71,29 @@ fn a_chat_recovers_if_the_filter_rejects_a_note() {
     project.role("host", "tools: [remember]", "You chat.");
     project.chat("b", "Hello.\nNote it.\nOne.\nTwo.\nThree.");
     assert_recovers(&project);
+}
+
+#[test]
+fn a_chat_recovers_if_the_filter_rejects_a_reminder_which_stays_pending() {
+    let project = chat(|read| match read.last_line().as_str() {
+        _ if read.has(r#": "FLAGGED""#) => Act::Reject("content_filter"),
+        "Note it." if !read.has("Accepted") => {
+            Act::Call(vec![("remember", json!({ "name": "b", "text": "KEY-new" }))])
+        }
+        "Remind me." if !read.has("Accepted") => Act::Call(vec![(
+            "remind",
+            json!({ "name": "a", "text": "FLAGGED", "seconds": 9000 }),
+        )]),
+        _ => read.list_keys(),
+    });
+    project.role("host", "tools: [remind, remember]", "You chat.");
+    project.chat("b", "Remind me.\nOne.\nTwo.\nThree.\nFour.");
+    assert_recovers(&project);
+    project.chat("b", "Note it.\nAnd now?").ok();
+    assert!(project.pages().concat().contains(r#"Note "b": "KEY-new""#));
+    let served = Served::start_on_data(project.place, "");
+    let shown = served.admin(("GET", "/v1/conversations/k"), None).text();
+    assert!(shown.contains("FLAGGED"), "{shown}");
 }
 
 #[test]
@@ -96,6 +122,26 @@ fn a_summary_that_is_too_long_is_made_in_parts() {
         .chat("b", &format!("I am KEY-ada. {}Who am I?", filler.repeat(6)))
         .ok();
     assert_eq!(printed.lines().last(), Some("Found: KEY-ada"));
+}
+
+#[test]
+fn a_turn_that_no_summary_can_take_whole_is_split() {
+    let project = chat(|read| match read.tokens() {
+        8192.. => Act::Reject("context_length_exceeded"),
+        _ if read.has("You chat.") && read.last_line() != "Who am I?" => Act::Say(report("reply", 12_000)),
+        _ => read.list_keys(),
+    });
+    project.set_window(8192);
+    let printed = project
+        .chat(
+            "b",
+            &format!("KEY-ada {}KEY-delft\nWho am I?", "word ".repeat(3200)),
+        )
+        .ok();
+    assert_eq!(
+        printed.lines().last(),
+        Some("Found: KEY-ada KEY-delft KEY-replya KEY-replyz")
+    );
 }
 
 #[test]

@@ -13,12 +13,10 @@ use crate::manual;
 fn check(name: &str, project: &Project) {
     let calls = project.model.calls();
     let pages = project.pages().into_iter().zip(calls).map(|(page, call)| {
-        let lines = page
-            .lines()
-            .map(|line| match line.strip_prefix("[Current time: ") {
-                Some(rest) => format!("[Current time: 2027-01-01T12:00Z{}\n", &rest[17..]),
-                None => format!("{line}\n"),
-            });
+        let lines = page.lines().map(|line| match line.strip_prefix("It is now ") {
+            Some(rest) => format!("It is now 2027-01-01T12:00Z{}\n", &rest[17..]),
+            None => format!("{line}\n"),
+        });
         let format = call
             .body()
             .get("response_format")
@@ -97,7 +95,11 @@ fn team() {
     template("team", &project);
     project
         .place
-        .run(["run", "team", "--goal", "Open a bakery?"].iter().chain(&MODEL))
+        .run(
+            ["run", "team", "--goal", "Should we open a bakery at the station?"]
+                .iter()
+                .chain(&MODEL),
+        )
         .ok();
     check("team", &project);
 }

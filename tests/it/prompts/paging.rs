@@ -1,7 +1,7 @@
 //! Nothing is dropped before the model has read it, and the user is told what it has not read.
 
 use anthill_kit::model_server::{ModelServer, ToolAsk};
-use anthill_kit::reading_model::{Act, Reading};
+use anthill_kit::reading_model::{self, Act, Reading};
 use serde_json::json;
 
 use super::{MODEL, Project, report};
@@ -239,6 +239,35 @@ fn a_small_window_splits_a_document_instead_of_dropping_passages() {
         )
         .ok();
     assert_all_read(&project, 80);
+    assert!(
+        project
+            .pages()
+            .iter()
+            .any(|page| page.contains("The document \"long.md (2 of "))
+    );
+}
+
+#[test]
+fn a_role_with_a_composer_reads_on() {
+    let project = Project::new(|read| {
+        Act::say(if read.has("You are a reader") {
+            r#"{"claims": []}"#
+        } else {
+            r#"{"sections": []}"#
+        })
+    });
+    let job = "name = 'b'\ngoal = 'Read.'\ninputs = [{ path = 'in' }]\nshape = 'map_reduce_verify'\nwork.context_tokens_max = 4000";
+    project.place.write("job.toml", job);
+    let passages = (0..20).map(|number| report(number, 1000) + "\n\n");
+    project.place.write("in/long.md", passages.collect::<String>());
+    project.place.run(["run", "job.toml"].iter().chain(&MODEL));
+    let pages = project.pages();
+    assert!(!pages[0].contains("KEY-19z") && pages.concat().contains("KEY-19z"));
+    assert!(
+        !project.warnings().contains("did not see"),
+        "{}",
+        project.warnings()
+    );
 }
 
 #[test]
@@ -279,6 +308,62 @@ fn long_input_for_a_server_without_tools_is_reported_and_does_not_fail() {
         () => Act::Say(report(0, 12_000)),
     });
     reduce(&project, 12);
+    assert!(
+        project.warnings().contains("did not see all of its input"),
+        "{}",
+        project.warnings()
+    );
+}
+
+#[test]
+fn many_long_items_at_once_run_on_a_server_without_tools() {
+    let project = Project::new(|read| match () {
+        () if read.has("\ntool expand") => Act::Reject("this model does not support tools"),
+        () => {
+            // No answer arrives between the rejections.
+            std::thread::park_timeout(std::time::Duration::from_millis(500));
+            read.list_keys()
+        }
+    });
+    project.role("reader", "tools: []\nanthill: {input: item}", "Read.");
+    let job = "name = 'b'\ngoal = 'Read.'\nbundle = 'b'\ninputs = [{ path = 'in' }]\nwork.context_tokens_max = 1000";
+    project.place.write("job.toml", job);
+    for number in 0..6 {
+        project
+            .place
+            .write(format!("in/{number}.md"), report(number, 8000));
+    }
+    project
+        .place
+        .run(["run", "job.toml", "--out", "out"].iter().chain(&MODEL))
+        .ok();
+    assert_eq!(project.result().matches("Found").count(), 6);
+}
+
+#[test]
+fn pages_of_input_that_are_dropped_without_notes_count_as_unread() {
+    let project = Project {
+        model: ModelServer::start(|call| {
+            let page = reading_model::page(call);
+            let offers = page.lines().filter(|line| line.contains("To read "));
+            let mut offers =
+                offers.filter_map(|line| Some(line.rsplit_once(" with ")?.1.trim_end_matches(['.', ']'])));
+            let is_new =
+                |args: &&str| !page.contains(&args.parse::<serde_json::Value>().expect("JSON").to_string());
+            match offers.find(is_new) {
+                Some(args) => call.asks(&[ToolAsk {
+                    id: "1",
+                    name: "expand",
+                    args,
+                }]),
+                None => call.says_counting(report(0, 12_000), serde_json::Value::Null),
+            }
+        }),
+        ..team(0, 0, 0)
+    };
+    project.configure("");
+    reduce(&project, 17);
+    assert!(project.model.calls().len() > 20 && project.pages().concat().contains("write down"));
     assert!(
         project.warnings().contains("did not see all of its input"),
         "{}",

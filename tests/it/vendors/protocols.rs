@@ -95,7 +95,7 @@ fn a_model_writes_the_plan_in_each_protocol() {
             "the schema exceeds Anthropic's limits"
         );
         assert!(
-            planner.schema().is_some() || planner.mentions("\"properties\""),
+            planner.mentions("Nodes that must finish first"),
             "{}",
             planner.body
         );

@@ -28,7 +28,7 @@ prices."llama/*" = {{ usd_per_million_in = 0.0, usd_per_million_out = 0.0 }}
 options."llama/smol" = {{ context_tokens = 8192, output_tokens_max = 600 }}
 """
 
-WRITTEN_CALL = re.compile(r'<tool_call>|"arguments"\s*:|^\w+ *[({]')
+WRITTEN_CALL = re.compile(r"""<tool_call>|(arguments|task)["']\s*:|^\w+ *[({]""")
 
 
 class Project:
@@ -153,12 +153,9 @@ def rows(project: Project) -> None:
 
 def team(project: Project) -> None:
     project.anthill("init", "--template", "team").check_returncode()
-    if (
-        project.run("team", "--goal", "Open a bakery?", "--budget", "wall=10m")[
-            "status"
-        ]
-        == "succeeded"
-    ):
+    goal = "Should we open a bakery at the station?"
+    summary = project.run("team", "--goal", goal, "--budget", "wall=15m")
+    if summary["status"] == "succeeded":
         (result,) = (project.directory / "out").glob("team.*")
         assert result.read_text().strip() and not WRITTEN_CALL.search(
             result.read_text()

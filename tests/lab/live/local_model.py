@@ -27,6 +27,10 @@ CONTENT_AND_CALLS = (
 {%- endfor -%}{{- "" """
 )
 
+# Without this reminder, the 4-bit model usually omits the tags by which the server recognizes a call.
+CALL_FORMAT = r"<args-json-object>}\n</tool_call>"
+REMINDER = r"\nAlways start a function call with the <tool_call> tag. Without it, nothing runs."
+
 
 def tensors(source: Path) -> Iterator[tuple[str, Any]]:
     """Yields the tensors of the safetensors files, widened from bfloat16."""
@@ -126,10 +130,11 @@ def main(directory: Path, has_own_template: bool) -> None:
         "{%- set enable_thinking = false -%}"
         + (source / "chat_template.jinja").read_text()
     )
+    if not has_own_template:
+        template = template.replace(CONTENT, CONTENT_AND_CALLS)
+        template = template.replace(CALL_FORMAT, CALL_FORMAT + REMINDER)
     settings = xllamacpp.CommonParams()
-    settings.chat_template = (
-        template if has_own_template else template.replace(CONTENT, CONTENT_AND_CALLS)
-    )
+    settings.chat_template = template
     settings.model.path = str(model)
     settings.hostnames = ["127.0.0.1"]
     settings.port = 0

@@ -1,13 +1,19 @@
 //! Replies that are calls, and answers that only mention one.
 
+use anthill_contracts::ports::tool::EffectClass;
 use serde_json::json;
 
 use super::*;
 
 const CALL: &str = r#"{"name": "stock", "arguments": {"part": "bolt"}}"#;
 
-fn tools() -> [String; 2] {
-    ["search".to_owned(), "stock".to_owned()]
+fn tools() -> [ToolSpec; 2] {
+    [("search", "query"), ("stock", "part")].map(|(name, argument)| ToolSpec {
+        name: name.to_owned(),
+        description: String::new(),
+        schema: json!({ "properties": { argument: {} } }).into(),
+        effect: EffectClass::Read,
+    })
 }
 
 #[test]
@@ -23,6 +29,16 @@ fn calls_in_the_formats_of_local_models_are_found() {
         "I'll check that. <tool_call>$call</tool_call>",
         "<tool_call>\n{\"name\": \"stock\", \"argum",
         "Let me look it up:\n```json\n$call\n```",
+        "{'name': 'stock', 'arguments': {'part': 'bolt', 'all': True}}",
+        "stock {\n  \"part\": \"bolt\"\n}\n</think>\nDone.",
+        "$call\nThere are 7 in stock.",
+        "I'll ask the depot. They will know.\n\n$call\n\nPlease wait.",
+        "I'll check the stock. It may be low.\n\n{\"part\": \"bolt\"}",
+        "I'll ask the depot. They would know.\n\n```json\n$call\n```",
+        "Ich sehe nach:\n```json\n$call\n```\nEinen Moment.",
+        "Sure. <tool_call>$call</tool_call>",
+        "```xml\n<tool_call>$call</tool_call>\n```",
+        "I will check parts.md:\n$call",
         "<|tool_call|>[$call]",
         "[TOOL_CALLS]stock[ARGS]{}",
         r#"<|python_tag|>{"name": "stock", "parameters": {}}"#,
@@ -31,6 +47,8 @@ fn calls_in_the_formats_of_local_models_are_found() {
         "```tool_code\nprint(stock(part=\"bolt\"))\n```",
         r#"{"tool_calls": [{"type": "function", "function": $call}]}"#,
         r#"{"tool": "stock", "args": {}}"#,
+        r#"{"name": "stock", "part": "bolt"}"#,
+        r#"{"stock": {"part": "bolt"}}"#,
         r#"[stock(part="bolt")]"#,
         r#"stock {"part": "bolt"}"#,
         "stock {\n  \"part\": \"bolt\"\n}\n",
@@ -58,6 +76,17 @@ fn answers_that_discuss_a_call_stay_answers() {
         r#"{"answer": "120", "used": $call}"#,
         r#"{"name": "stock", "units": 120}"#,
         r#"{"name": "weather", "arguments": {"about": "stock"}}"#,
+        r#"{"name": "stock", "part": "bolt", "units": 120}"#,
+        r#"{"stock": {"part": "bolt", "units": 120}}"#,
+        r#"{"name": "stock"}"#,
+        "Let me show an example:\n$call",
+        "A client sends this:\n$call\nIt returns the units.",
+        "```json\n$call\n```\nIt returns the units.",
+        "Maybe this.\n$call\n</think>\nThere are 7.",
+        "One part is out of stock.\n{\"part\": \"bolt\"}",
+        "There are 120. I used the following call.\n\nstock(part=\"bolt\")",
+        "Here is an example.\n$call\nIt returns the units.",
+        "The fix:\n```python\nstock(part)\n```",
         "Größe: 7 × stock",
     ] {
         assert_eq!(find(&text.replace("$call", CALL), &tools()), None, "{text}");
@@ -80,7 +109,35 @@ fn a_role_whose_fields_are_those_of_a_call_may_answer_with_one() {
 #[test]
 fn a_call_among_prose_does_not_become_a_json_output() {
     let open = Contract::new("answer", json!({ "type": "object" }).into()).expect("it is a schema");
-    let text = format!("Here is the call:\n{CALL}\nPlease wait.");
+    let text = format!("Here is the call: {CALL}. Please wait.");
     assert!(violation(&text, &tools(), Some(&open)).is_some());
     assert_eq!(violation(&text, &tools(), None), None);
+}
+
+#[test]
+fn an_answer_may_have_a_tools_arguments_but_may_not_follow_a_written_call() {
+    let schema = json!({ "type": "object", "properties": { "part": {} }, "required": ["part"] });
+    let contract = Contract::new("answer", schema.into()).expect("it is a schema");
+    let is_rejected = |start: &str| {
+        violation(
+            &format!("{start}\n{{\"part\": \"nut\"}}"),
+            &tools(),
+            Some(&contract),
+        )
+        .is_some()
+    };
+    assert!(!is_rejected("I will name what is out of stock."));
+    assert!(is_rejected(&format!("<tool_call>{CALL}</tool_call>")));
+}
+
+#[test]
+fn bare_arguments_are_a_call_if_they_are_announced_or_those_of_a_delegation() {
+    let tools = crate::lead_tools::specs();
+    let entry = r#"{"name": "findings", "text": "7"}"#;
+    assert_eq!(find(entry, &tools), None);
+    assert!(find(&format!("Let's note that.\n\n{entry}"), &tools).is_some());
+    assert_eq!(
+        find(r#"{"role": "market", "task": "Look."}"#, &tools),
+        Some(DELEGATE)
+    );
 }

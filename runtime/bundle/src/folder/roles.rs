@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use anthill_contracts::id::is_name;
 use anthill_contracts::job::bundle::{
-    CLAIM_TOOL, DEPTH_MAX, EVERY_TOOL, RoleInput, RoleSpec, Run, TEXT, contract_of_fields,
+    CLAIM_TOOL, CheckSpec, DEPTH_MAX, EVERY_TOOL, RoleInput, RoleSpec, Run, TEXT, contract_of_fields,
 };
 use anthill_contracts::job::spec::ReviewSpec;
 use anthill_contracts::job::wait::DELEGATE;
 use anthill_contracts::ports::model::{ModelSettings, ToolChoice};
 
 use super::{Reader, line_of, names};
+use crate::checks::QUOTES;
 use crate::front_matter::{self, FrontMatter, RoleFile};
 use crate::roles::{OPINION, works};
 use crate::templates::{self, Slot};
@@ -171,6 +172,7 @@ impl Reader<'_> {
         self.tool_choice(&role, at("tool_choice"));
         self.context(&role, &at);
         self.contracts_of(&role, &at);
+        self.quotes_check(&role, at("checks"));
         self.strategies(&role, at("strategies"));
         self.places.insert(name.clone(), (at("checks"), at("takes")));
         let blank = file.body.len() - file.body.trim_start().len();
@@ -217,6 +219,16 @@ impl Reader<'_> {
         }
     }
 
+    fn quotes_check(&mut self, role: &RoleSpec, line: usize) {
+        if role.output == TEXT && role.checks.contains(&CheckSpec::Native(QUOTES.to_owned())) {
+            self.warn(
+                line,
+                "the `quotes` check rejects any output that is not JSON",
+                "add `output: json` or `fields`",
+            );
+        }
+    }
+
     fn tool_choice(&mut self, role: &RoleSpec, line: usize) {
         let lists = |name: &str| role.tools.iter().any(|tool| tool == name);
         let message = match &role.settings.tool_choice {
@@ -260,6 +272,15 @@ impl Reader<'_> {
             };
             for flaw in templates::flaws(slot, text, &more) {
                 self.flaw(before + flaw.line, flaw.message, remedy);
+            }
+            if slot == Slot::System
+                && let Some(flaw) = templates::misplaced_fragment(text)
+            {
+                self.warn(
+                    before + flaw.line,
+                    flaw.message,
+                    "remove it, or include it in the `user` template",
+                );
             }
         }
     }

@@ -62,7 +62,10 @@ impl Template {
                 file("classify.md"),
                 file("tickets.csv")
             ),
-            Self::Team => format!("run {} --goal 'Open a bakery?' {model}", call::path(dir)),
+            Self::Team => format!(
+                "run {} --goal 'Should we open a bakery at the station?' {model}",
+                call::path(dir)
+            ),
             Self::Chat => format!("chat {} {model}", file("assistant.md")),
         }
     }

@@ -46,7 +46,7 @@ impl fmt::Display for TaskWarning {
             Self::InputUnread => {
                 "the model did not see all of its input; raise `work.context_tokens_max`, or use a model with a larger window"
             }
-            Self::ResultUnread => "the model answered without reading a long tool result to its end",
+            Self::ResultUnread => "the model answered without reading all of a long tool result",
             Self::ContextShortened => "earlier results or turns were left out to fit the context limit",
         })
     }

@@ -119,7 +119,8 @@ impl Tool {
                 let function = Arc::clone(&function);
                 Box::pin(async move {
                     let calling = async {
-                        let unfit = |error| NoEffect(format!("the arguments do not fit: {error}"));
+                        let unfit =
+                            |error| NoEffect(format!("the arguments do not match the schema: {error}"));
                         let arguments = serde_json::from_value(arguments).map_err(unfit)?;
                         function(arguments, call_id).await
                     };

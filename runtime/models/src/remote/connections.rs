@@ -56,3 +56,6 @@ impl Connections {
         *self.paused_until.lock().unwrap_or_else(PoisonError::into_inner) = until;
     }
 }
+
+#[cfg(test)]
+mod tests;

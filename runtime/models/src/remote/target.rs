@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use anthill_contracts::ports::model::{AnswerSchema, Message, ModelApi, ModelRequest};
+use anthill_contracts::ports::model::{Message, ModelApi, ModelRequest};
 use anthill_endpoint::json::Object;
 use anthill_endpoint::upstream::Upstream;
 use reqwest::Url;
@@ -178,8 +178,15 @@ impl Target<'_> {
                 wants_object =
                     sent.is_none() && kind == ProviderKind::Openai && answer.schema["type"] == "object";
             }
-            let is_described = request.system.contains(AnswerSchema::INSTRUCTION);
-            let text = (sent.is_none() && !is_described).then(|| answer.schema.to_string());
+            // The prompt lists the fields without `lessons`, so only the first line is the same.
+            let is_described = || {
+                answer
+                    .describe()
+                    .lines()
+                    .take(1)
+                    .any(|line| request.system.contains(line))
+            };
+            let text = (sent.is_none() && !is_described()).then(|| answer.schema.to_string());
             let mut texts = request
                 .messages
                 .iter()

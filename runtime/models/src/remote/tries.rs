@@ -321,6 +321,7 @@ impl<'a> Tries<'a> {
     /// Takes what several requests in a row were told alike for a refusal of the account.
     fn weigh(&self, failure: Failure, outgoing: &Outgoing) -> Failure {
         if failure.kind != FailureKind::Refused
+            || super::rejects_paging(self.request, &failure.detail)
             || !self
                 .remote
                 .alike

@@ -138,7 +138,7 @@ impl OwnToolRunner {
             .is_some_and(|success| success.holds(&text) != Some(true))
         {
             return Err(ToolOutput::failure(beginning_of_failure(&format!(
-                "its result is no success: {text}"
+                "its result shows failure: {text}"
             ))));
         }
         let Some(schema) = &tool.result else {
@@ -197,7 +197,9 @@ impl OwnToolRunner {
 
     fn check_arguments(&self, tool: &OwnTool, args: &Value) -> Result<(), ToolOutput> {
         match self.misfit(&tool.arguments, &tool.declared(args)) {
-            Some(flaws) => Err(ToolOutput::failure(format!("the arguments do not fit: {flaws}"))),
+            Some(flaws) => Err(ToolOutput::failure(format!(
+                "the arguments do not match the schema: {flaws}"
+            ))),
             None => Ok(()),
         }
     }
@@ -295,7 +297,7 @@ fn beginning_of_failure(words: &str) -> String {
 
 fn too_long() -> ToolOutput {
     ToolOutput::failure(format!(
-        "the result has more than {RESULT_BYTES_MAX} bytes, which is the most; ask for less"
+        "the result has more than {RESULT_BYTES_MAX} bytes, which is the limit; request less data"
     ))
 }
 

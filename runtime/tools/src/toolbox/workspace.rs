@@ -179,7 +179,7 @@ fn take<T: DeserializeOwned>(arguments: &Value) -> Result<T, String> {
     T::deserialize(arguments).map_err(|error| {
         // The error may repeat a whole file.
         let flaw: String = error.to_string().chars().take(300).collect();
-        format!("the arguments do not fit: {flaw}")
+        format!("the arguments do not match the schema: {flaw}")
     })
 }
 

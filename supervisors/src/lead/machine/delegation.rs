@@ -31,6 +31,8 @@ use super::{Bugs, Lead};
 /// Maximum number of subtasks of a job.
 const SUBTASKS_MAX: usize = 1024;
 
+const OVERDUE: &str = "its deadline has passed";
+
 impl<B: Bugs> Lead<B> {
     /// Adds a subtask and returns its node's name, or the reason why the task may not delegate it.
     pub(super) fn delegate(
@@ -276,7 +278,7 @@ impl<B: Bugs> Lead<B> {
             timed_waits(job).filter(|wait| wait.until.is_some_and(|until| until <= self.record.now));
         let nodes = overdue.filter_map(|wait| job.node_index(wait.subtask()?));
         let nodes = nodes.filter(|index| !self.is_writing(*index)).collect();
-        self.cancel_parts(nodes, 0, "its deadline has passed");
+        self.cancel_parts(nodes, 0, OVERDUE);
     }
 
     /// Returns the outcome of a subtask that has ended.
@@ -320,10 +322,13 @@ impl<B: Bugs> Lead<B> {
             let facts = (steps + &writes)
                 .strip_prefix("; ")
                 .map_or_else(String::new, |facts| format!(" ({facts})"));
-            format!(
-                "the subtask `{name}` did not succeed{facts}: {}",
-                task.detail.as_deref().unwrap_or("it was cancelled")
-            )
+            let cause = match task.detail.as_deref() {
+                Some(detail) if detail.ends_with(OVERDUE) && !self.roles.is_v1() => {
+                    "its deadline has passed; without `wait_seconds`, a subtask has none"
+                }
+                detail => detail.unwrap_or("it was cancelled"),
+            };
+            format!("the subtask `{name}` did not succeed{facts}: {cause}")
         };
         Some(WaitOutcome {
             is_granted,

@@ -58,24 +58,14 @@ async fn ask(
     model: &ModelName,
     replies: &mut Vec<ModelReply>,
 ) -> Result<(), ModelError> {
-    let schema = Arc::new(json!({
-        "type": "object",
-        "properties": { "ok": { "type": "boolean" } },
-        "required": ["ok"],
-    }));
     for schema_with_tools in [true, false] {
         let request = ModelRequest {
             model: model.clone(),
             messages: vec![Message::user(format!("Call the tool `{TOOL}` with ok = true."))],
-            tools: vec![ToolSpec {
-                name: TOOL.to_owned(),
-                description: "Reports the result of a test.".to_owned(),
-                schema: Arc::clone(&schema),
-                effect: EffectClass::Pure,
-            }],
+            tools: vec![test_tool()],
             answer_schema: Some(AnswerSchema {
                 name: "result".to_owned(),
-                schema: Arc::clone(&schema),
+                schema: test_tool().schema,
             }),
             answer_tokens_max: ANSWER_TOKENS_FLOOR,
             hints: RequestHints {
@@ -96,6 +86,19 @@ async fn ask(
     Ok(())
 }
 
+fn test_tool() -> ToolSpec {
+    ToolSpec {
+        name: TOOL.to_owned(),
+        description: "Reports the result of a test.".to_owned(),
+        schema: Arc::new(json!({
+            "type": "object",
+            "properties": { "ok": { "type": "boolean" } },
+            "required": ["ok"],
+        })),
+        effect: EffectClass::Pure,
+    }
+}
+
 fn findings(model: &ModelName, replies: &[ModelReply]) -> Vec<Check> {
     let Some((first, last)) = replies.first().zip(replies.last()) else {
         return Vec::new();
@@ -110,7 +113,7 @@ fn findings(model: &ModelName, replies: &[ModelReply]) -> Vec<Check> {
         _ if last.tool_calls.iter().any(|call| call.tool == TOOL) => {
             Check::new("tools", Verdict::Good, "it called the tool")
         }
-        _ if replies.iter().any(|reply| written_calls::find(&reply.text, &[TOOL.to_owned()]).is_some()) => Check::new(
+        _ if replies.iter().any(|reply| written_calls::find(&reply.text, &[test_tool()]).is_some()) => Check::new(
             "tools",
             Verdict::Warning,
             "its tool call came back as text, so the server does not parse this model's calls and roles with tools will fail; \

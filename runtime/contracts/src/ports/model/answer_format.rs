@@ -18,13 +18,10 @@ const LISTED: [&str; 6] = [
 ];
 
 impl AnswerSchema {
-    /// The start of every description.
-    pub const INSTRUCTION: &str = "Give your final answer as ";
-
     /// Describes the whole schema: as a list of fields where that loses nothing, because small models tend to copy a JSON Schema.
     pub fn describe(&self) -> String {
         let schema = &*self.schema;
-        let instruction = Self::INSTRUCTION;
+        let instruction = "Give your final answer as ";
         let is_listable = schema["type"] == "object"
             && !schema["additionalProperties"].is_object()
             && (schema.as_object().into_iter().flatten())
@@ -34,26 +31,42 @@ impl AnswerSchema {
                 "{instruction}JSON, with no other text. It must match this JSON Schema:\n{schema}"
             );
         }
-        let required = schema["required"].as_array().into_iter().flatten();
-        let required: Vec<&str> = required.filter_map(Value::as_str).collect();
-        let known = schema["properties"].as_object().into_iter().flat_map(Map::keys);
-        let optional = known.map(String::as_str).filter(|name| !required.contains(name));
-        let fields = (required.iter().map(|name| (*name, true))).chain(optional.map(|name| (name, false)));
-        let lines: String = fields
-            .map(|(name, is_required)| field(name, &schema["properties"][name], is_required))
-            .collect();
+        let lines = fields(schema);
         let heading = if lines.is_empty() { "" } else { " Its fields:" };
         format!("{instruction}one JSON object, with no other text.{heading}{lines}")
     }
 }
 
-fn field(name: &str, schema: &Value, is_required: bool) -> String {
+/// Returns a line for each field of an object, with the required ones first.
+fn fields(schema: &Value) -> String {
+    let required = schema["required"].as_array().into_iter().flatten();
+    let required: Vec<&str> = required.filter_map(Value::as_str).collect();
+    let known = schema["properties"].as_object().into_iter().flat_map(Map::keys);
+    let optional = known.map(String::as_str).filter(|name| !required.contains(name));
+    let names = required.iter().copied().chain(optional);
+    names
+        .map(|name| {
+            entry(
+                &Value::from(name).to_string(),
+                &schema["properties"][name],
+                required.contains(&name),
+            )
+        })
+        .collect()
+}
+
+/// Returns the line of one value, with its fields or items indented below it.
+fn entry(label: &str, schema: &Value, is_required: bool) -> String {
     let mut facts: Vec<String> = schema["type"].as_str().map(str::to_owned).into_iter().collect();
     facts.extend((!is_required).then(|| "optional".to_owned()));
     let mut description = String::new();
+    let mut nested = fields(schema);
     for (keyword, value) in schema.as_object().into_iter().flatten() {
         match (keyword.as_str(), value) {
-            ("type", Value::String(_)) => {}
+            ("type", Value::String(_))
+            | ("properties" | "required", _)
+            | ("additionalProperties", Value::Bool(false)) => {}
+            ("items", Value::Object(_)) => nested += &entry("each item", value, true),
             ("description", Value::String(text)) => description = format!(": {text}"),
             ("enum", Value::Array(values)) => {
                 let values: Vec<String> = values.iter().map(Value::to_string).collect();
@@ -67,7 +80,7 @@ fn field(name: &str, schema: &Value, is_required: bool) -> String {
     } else {
         format!(" ({})", facts.join("; "))
     };
-    format!("\n- {}{facts}{description}", Value::from(name))
+    format!("\n- {label}{facts}{description}{}", nested.replace('\n', "\n  "))
 }
 
 #[cfg(test)]

@@ -289,7 +289,7 @@ fn summary_job(turn: &JobSpec) -> Result<JobSpec, UserError> {
         "model": turn.usual_model(None),
         "budget": turn.budget,
         "knowledge": { "use": false },
-        "work": { "context_tokens_max": turn.work.context_tokens_max.saturating_mul(2).max(32_000) },
+        "work": { "context_tokens_max": turn.work.context_tokens_max.saturating_mul(2).clamp(32_000, 2_000_000) },
         "conversation": turn.conversation,
         "labels": turn.labels,
     });

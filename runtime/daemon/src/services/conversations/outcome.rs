@@ -127,7 +127,8 @@ impl ConversationService {
             let mut warnings = job.warnings;
             if hides_turns(&context) {
                 warnings.push(
-                    "earlier turns were left out, because the provider's filter may reject them".to_owned(),
+                    "earlier turns or notes were left out, because the provider's filter may reject them"
+                        .to_owned(),
                 );
             }
             end.detail = warnings.join("; ");

@@ -152,7 +152,7 @@ async fn the_end_of_a_program_is_told_as_what_it_is() {
             ("misfit", ""),
             None,
             (false, false),
-            "the arguments do not fit: `n`: ",
+            "the arguments do not match the schema: `n`: ",
         ),
         (
             ("fail", "no such unit"),

@@ -135,7 +135,7 @@ impl Write<'_> {
         let told = |what: &str| beginning_of_failure(&format!("its result {what}: {text}"));
         Ok(
             match self.tool.success.as_ref().map(|success| success.holds(&text)) {
-                Some(Some(false)) => WriteOutcome::NoEffect(told("is no success")),
+                Some(Some(false)) => WriteOutcome::NoEffect(told("shows failure")),
                 Some(None) => WriteOutcome::Unknown(told("does not say whether it succeeded")),
                 _ if self.tool.result.is_some() && text.trim().is_empty() => {
                     WriteOutcome::Done(Value::Null.to_string())

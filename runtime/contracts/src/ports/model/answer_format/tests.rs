@@ -17,14 +17,16 @@ fn fields_are_listed_in_order_with_values_bounds_and_descriptions() {
     let schema = json!({ "type": "object", "required": ["risk", "queue"], "properties": {
         "queue": { "type": "string", "enum": ["a", "b"] },
         "risk": { "type": "number", "minimum": 0, "maximum": 250, "description": "Of churn." },
-        "tags": { "type": "array", "items": { "maxLength": 9 } },
+        "tags": { "type": "array", "items": { "type": "object", "required": ["name"], "properties": { "name": { "maxLength": 9 } } } },
     } });
     assert_eq!(
         described(schema).lines().skip(1).collect::<Vec<_>>(),
         [
             r#"- "risk" (number; maximum: 250; minimum: 0): Of churn."#,
             r#"- "queue" (string; one of "a", "b")"#,
-            r#"- "tags" (array; optional; items: {"maxLength":9})"#,
+            r#"- "tags" (array; optional)"#,
+            "  - each item (object)",
+            r#"    - "name" (maxLength: 9)"#,
         ]
     );
 }
