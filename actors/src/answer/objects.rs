@@ -276,6 +276,21 @@ fn is_thinking(name: &str) -> bool {
     !name.is_empty() && name.chars().all(is_plain) && THINKING.iter().any(|word| lower.contains(word))
 }
 
+/// Returns the text after the last marker that ends reasoning.
+pub(super) fn after_reasoning(text: &str) -> &str {
+    let end = text
+        .rmatch_indices(['<', '[', '◁'])
+        .find_map(|(start, _)| match marker_at(&text[start..])? {
+            (Marker::End, length)
+                if !text[start..].starts_with("<|") || text[start..start + length].contains("final") =>
+            {
+                Some(start + length)
+            }
+            _ => None,
+        });
+    &text[end.unwrap_or(0)..]
+}
+
 #[cfg(test)]
 mod fuzz;
 #[cfg(test)]

@@ -11,8 +11,12 @@ use anthill_contracts::job::wait::DELEGATE;
 use anthill_contracts::ports::tool::ToolSpec;
 use serde_json::{Deserializer, Map, Value};
 
+use super::objects::after_reasoning;
+
 /// The markers with which chat templates introduce a call.
-const MARKERS: [&str; 9] = [
+const MARKERS: [&str; 11] = [
+    "<|channel|>commentary to=",
+    "<|start|>assistant<|channel|>commentary to=",
     "<tool_call",
     "<|tool_call",
     "[tool_call",
@@ -25,7 +29,7 @@ const MARKERS: [&str; 9] = [
 ];
 
 /// The phrases with which a model announces that it is about to act.
-const ANNOUNCEMENTS: [&str; 8] = [
+const ANNOUNCEMENTS: [&str; 11] = [
     "i will ",
     "i'll ",
     "i’ll ",
@@ -33,7 +37,10 @@ const ANNOUNCEMENTS: [&str; 8] = [
     "let's ",
     "i need to ",
     "going to ",
-    "calling ",
+    "now calling ",
+    "am calling ",
+    "'m calling ",
+    "action input:",
 ];
 
 /// The words with which an answer explains a call, or reports one.
@@ -73,7 +80,7 @@ pub(crate) fn violation(text: &str, tools: &[ToolSpec], contract: Option<&Contra
     });
     (!is_answer).then(|| Violation {
         reason: ReasonCode::ContractViolation,
-        detail: format!("{PROBLEM}Call `{tool}` again in your native format for function calls. Start your reply with its opening tag, such as <tool_call>."),
+        detail: format!("{PROBLEM}Call `{tool}` again in your native format for function calls. Start your reply with its opening tag, such as <tool_call>. If you only meant to show the call, quote it within a sentence."),
     })
 }
 
@@ -95,11 +102,11 @@ pub(crate) fn failure(violation: &Violation) -> Option<AgentFailure> {
 pub fn find<'a>(text: &str, tools: &'a [ToolSpec]) -> Option<&'a str> {
     // Reasoning does not start with a call, so a closing tag after one is a stray.
     let starts_with_call = call_at(text.trim_start(), tools, &|| true).0.is_some();
-    let text = text
-        .rsplit("</think>")
-        .next()
-        .filter(|_| !starts_with_call)
-        .unwrap_or(text);
+    let text = if starts_with_call {
+        text
+    } else {
+        after_reasoning(text)
+    };
     let text = &text[text.floor_char_boundary(text.len().saturating_sub(SEARCHED_BYTES_MAX))..];
     if !tools
         .iter()
@@ -120,7 +127,11 @@ pub fn find<'a>(text: &str, tools: &'a [ToolSpec]) -> Option<&'a str> {
         };
         let is_marker = MARKERS.iter().any(|marker| lower[position..].starts_with(marker));
         if is_marker
-            && (starts_line() || is_announced(before) || before.trim_end().ends_with(['.', '!']))
+            && (starts_line()
+                || is_announced(before)
+                || before
+                    .trim_end()
+                    .ends_with(['.', '!', '?', ':', '。', '！', '？', '：', '\u{2026}']))
             && (!is_in_code(before) || starts_line() && is_blank(before))
         {
             let call = &rest[..rest.floor_char_boundary(200)];
@@ -153,6 +164,9 @@ fn call_at<'a>(
         if let Some(Ok(value)) = values.next() {
             return (called_by(&value, tools), values.byte_offset());
         }
+        if let Some((tool, length)) = starts_line().then(|| malformed_call(text, tools)).flatten() {
+            return (Some(tool), length);
+        }
     }
     if text.starts_with("{'") && starts_line() {
         // A Python literal, whose JSON has the same length.
@@ -164,7 +178,7 @@ fn call_at<'a>(
             .replace("None", "null");
         return call_at(&json, tools, &|| true);
     }
-    let code = text.trim_start_matches('[');
+    let code = text.strip_prefix('[').unwrap_or(text);
     let is_called = |tool: &&ToolSpec| {
         code.strip_prefix(&tool.name)
             .is_some_and(|rest| rest.trim_start().starts_with(['(', '{']))
@@ -172,7 +186,8 @@ fn call_at<'a>(
     if let Some(tool) = tools.iter().find(is_called).filter(|_| starts_line()) {
         let mut line = text.lines().next().unwrap_or_default();
         if line.trim_end().ends_with(['(', '{']) {
-            let end = ["\n)", "\n}"].iter().find_map(|end| text.find(end));
+            let searched = &text[..text.floor_char_boundary(LITERAL_BYTES_MAX)];
+            let end = ["\n)", "\n}"].iter().find_map(|end| searched.find(end));
             line = end.map_or(line, |end| &text[..end + 2]);
         }
         if line.trim_end_matches([']', ' ', '`']).ends_with([')', '}']) {
@@ -180,6 +195,21 @@ fn call_at<'a>(
         }
     }
     (None, text.ceil_char_boundary(1))
+}
+
+/// Returns the tool and the length of a paragraph that starts like a call, although it is not valid JSON.
+fn malformed_call<'a>(text: &str, tools: &'a [ToolSpec]) -> Option<(&'a str, usize)> {
+    let mut strings = text[..text.floor_char_boundary(200)]
+        .split('"')
+        .skip(1)
+        .step_by(2);
+    let name = strings
+        .next()
+        .filter(|key| NAME_KEYS.contains(key))
+        .and_then(|_| strings.next())?;
+    strings.next().filter(|key| ARGUMENT_KEYS.contains(key))?;
+    let tool = tools.iter().find(|tool| tool.name == name)?;
+    Some((&tool.name, text.find("\n\n").unwrap_or(text.len())))
 }
 
 fn called_by<'a>(value: &Value, tools: &'a [ToolSpec]) -> Option<&'a str> {
@@ -198,7 +228,7 @@ fn called_by<'a>(value: &Value, tools: &'a [ToolSpec]) -> Option<&'a str> {
         ARGUMENT_KEYS
             .iter()
             .chain(&NAME_KEYS)
-            .chain(&["type", "id"])
+            .chain(&["type", "id", "call_id", "index", "thought"])
             .any(|known| key == known)
     };
     let is_call = |tool: &&ToolSpec| {
@@ -223,6 +253,7 @@ fn announced_with<'a>(object: &str, before: &str, tools: &'a [ToolSpec]) -> Opti
     let is_meant = |tool: &ToolSpec| {
         let start = before.rfind(&tool.name.to_ascii_lowercase());
         start.is_some_and(|start| is_announced(&before[..start + tool.name.len()]))
+            || start.is_some() && before.trim_end().ends_with("action input:")
             || has_several && (tool.name == DELEGATE || announces(last_prose_line(before)))
     };
     tools
@@ -265,9 +296,12 @@ fn is_discussed(before: &str, call: &str, after: &str) -> bool {
     let introduction = last_prose_line(before);
     if !call.starts_with('{') {
         // Any program may have a function with the name of a tool.
-        return is_in_code(before) || !introduction.is_empty() && !announces(introduction);
+        return is_in_code(before) && !(announces(introduction) && is_blank(after))
+            || !introduction.is_empty() && !announces(introduction);
     }
-    let prose = if introduction.is_empty() && is_in_code(before) {
+    let prose = if introduction.is_empty() && is_in_code(before)
+        || introduction.starts_with('#') && !is_blank(after)
+    {
         after
     } else {
         introduction
@@ -284,7 +318,7 @@ fn last_prose_line(text: &str) -> &str {
 }
 
 fn announces(prose: &str) -> bool {
-    ANNOUNCEMENTS.iter().any(|phrase| prose.contains(phrase))
+    (prose.trim_start().starts_with("calling ") || ANNOUNCEMENTS.iter().any(|phrase| prose.contains(phrase)))
         && !prose.contains("an example")
         && !prose.contains("explain")
 }

@@ -19,6 +19,13 @@ fn tools() -> [ToolSpec; 2] {
 #[test]
 fn calls_in_the_formats_of_local_models_are_found() {
     for text in [
+        r#"{"name": "stock", "arguments": {"part": "bolt"}"#,
+        r#"{"thought": "Count.", "name": "stock", "arguments": {"part": "bolt"}}"#,
+        "我来查一下。<tool_call>$call</tool_call>",
+        "Ich sehe nach: <tool_call>$call</tool_call>",
+        "<|channel|>commentary to=functions.stock <|message|>{}",
+        "Action: stock\nAction Input: {\"part\": \"bolt\"}",
+        "I'll check. One moment.\n```python\nstock(part=1)\n```",
         "$call",
         "```json\n$call\n```",
         "[$call, $call]",
@@ -65,6 +72,10 @@ fn calls_in_the_formats_of_local_models_are_found() {
 #[test]
 fn answers_that_discuss_a_call_stay_answers() {
     for text in [
+        "## Request\n$call\nThis example returns the units.",
+        "When calling stock, a client would send:\n$call",
+        "[THINK]Maybe this.\n$call\nNo.[/THINK]Seven.",
+        "Der Aufruf $call liefert den Bestand.",
         "To check a part, send $call.",
         "A client would send this:\n```json\n$call\n```",
         "I called $call, and there are 120.",
