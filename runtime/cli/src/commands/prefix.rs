@@ -52,8 +52,9 @@ pub(super) async fn job(jobs: &dyn JobReads, beginning: &str) -> Result<JobId, F
 /// The versions, oldest first, of the one artifact with this name, or whose id begins like this.
 pub(super) fn artifact<'a>(rows: &'a [ArtifactRow], text: &str) -> Result<Vec<&'a ArtifactRow>, Failure> {
     let wanted = normalized(text, "artifact");
+    let is_name = rows.iter().any(|row| row.version.name == text);
     let fits = |version: &ArtifactVersion| {
-        version.name == text || version.artifact_id.to_string().starts_with(&wanted)
+        version.name == text || !is_name && version.artifact_id.to_string().starts_with(&wanted)
     };
     let versions: Vec<&ArtifactRow> = rows.iter().filter(|row| fits(&row.version)).collect();
     let Some(first) = versions.first() else {
@@ -104,10 +105,25 @@ pub(super) async fn row(
 /// The task that has done the work that is named: by its artifact, or by the task itself.
 pub(super) async fn work(jobs: &dyn JobReads, job_id: JobId, text: &str) -> Result<TaskId, Failure> {
     let rows = jobs.artifacts(job_id).await?;
+    let tasks = jobs.tasks(job_id).await?;
+    // A key such as `1` is also the start of some ID.
+    if tasks.iter().any(|task| task.label.as_deref() == Some(text))
+        && rows.iter().all(|row| row.version.name != text)
+    {
+        return Ok(task(&tasks, text)?.task_id);
+    }
+    if row(jobs, job_id, text)
+        .await?
+        .is_some_and(|(owner, _)| owner != job_id)
+    {
+        let message = format!(
+            "the row `{text}` ran in a batch, and has no task in this job: use `anthill job correct`, or run the table again"
+        );
+        return Err(UserError::new(&codes::TASK_NOT_FOUND, message).into());
+    }
     match artifact(&rows, text) {
         Ok(versions) => Ok(versions[0].version.owner),
         Err(unknown) => {
-            let tasks = jobs.tasks(job_id).await?;
             let found = task(&tasks, text).map_err(Failure::into_problem);
             found.map(|task| task.task_id).map_err(|problem| {
                 let unknown = unknown.into_problem();
@@ -123,17 +139,21 @@ pub(super) async fn work(jobs: &dyn JobReads, job_id: JobId, text: &str) -> Resu
     }
 }
 
-/// The one task whose id begins like this, or that works on what has this name.
+/// Returns the one task with this name, or else the one whose ID starts with it.
 pub(super) fn task<'a>(tasks: &'a [TaskRow], text: &str) -> Result<&'a TaskRow, Failure> {
     let wanted = normalized(text, TaskId::PREFIX);
-    let fits = |task: &&TaskRow| {
-        let is_named = match &task.label {
-            Some(label) => label == text || text.strip_prefix(&task.node) == Some(&format!(" {label}")),
-            None => task.node == text,
-        };
-        is_named || task.task_id.to_string().starts_with(&wanted)
+    let is_named = |task: &&TaskRow| match &task.label {
+        Some(label) => label == text || text.strip_prefix(&task.node) == Some(&format!(" {label}")),
+        None => task.node == text,
     };
-    let mut found: Vec<&TaskRow> = tasks.iter().filter(fits).collect();
+    let mut found: Vec<&TaskRow> = tasks.iter().filter(is_named).collect();
+    if found.is_empty() {
+        found.extend(
+            tasks
+                .iter()
+                .filter(|task| task.task_id.to_string().starts_with(&wanted)),
+        );
+    }
     if found.is_empty() {
         // A map has several tasks; which one is meant must be said.
         found = tasks.iter().filter(|task| task.node == text).collect();
