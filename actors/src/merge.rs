@@ -64,6 +64,13 @@ pub(crate) fn merge(
         return Merge::Merged(proposed.to_vec());
     }
     let values = [base, newest, proposed].map(serde_json::from_slice::<Value>);
+    let texts = match &values {
+        [Ok(base), Ok(newest), Ok(proposed)] => {
+            [base, newest, proposed].map(|value| format!("{value:#}").replace("\\n", "\n"))
+        }
+        _ => [base, newest, proposed].map(|body| String::from_utf8_lossy(body).into_owned()),
+    };
+    let total = anthill_text::totals::changed_by_both(&texts[0], [&texts[1], &texts[2]]);
     let merged = match values {
         [Ok(base), Ok(newest), Ok(proposed)] if contract != TEXT => {
             let is_tally = |at: &[&Value; 3]| at[1].is_number() && at[1] == at[2];
@@ -81,7 +88,10 @@ pub(crate) fn merge(
             merge_lines(&base, [&newest, &proposed], "").map(String::into_bytes)
         }
     };
-    merged.map_or_else(Merge::Conflict, Merge::Merged)
+    match (merged, total) {
+        (Ok(_), Some(line)) => Merge::Conflict(format!("in `{line:.80}`, which may be a total")),
+        (merged, _) => merged.map_or_else(Merge::Conflict, Merge::Merged),
+    }
 }
 
 /// How many versions have followed this one; nothing where the owner has written the artifact anew since, or has never

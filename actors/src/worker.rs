@@ -120,6 +120,8 @@ pub struct DoneWrite {
     pub arguments: Digest,
     /// The blob of its result.
     pub result: Option<Digest>,
+    /// Whether these blobs are a step's whole call and output.
+    pub is_step: bool,
 }
 
 /// What a node has made.
@@ -729,6 +731,14 @@ async fn read_back(
 async fn earlier_effects(ports: &AgentPorts, done: &[DoneWrite]) -> Result<Vec<EarlierEffect>, AgentFailure> {
     let mut effects = Vec::new();
     for write in done {
+        if let Some(output) = write.result.filter(|_| write.is_step) {
+            effects.push(EarlierEffect {
+                name: write.tool.clone(),
+                args: load::<ToolCall>(ports, write.arguments).await?.args,
+                result: load::<ToolOutput>(ports, output).await?.text,
+            });
+            continue;
+        }
         let result = read_back(ports, write.result.into_iter()).await?.pop();
         effects.push(EarlierEffect {
             name: write.tool.clone(),

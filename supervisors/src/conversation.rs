@@ -27,6 +27,9 @@ mod filter;
 use filter::FilterState;
 pub use filter::hides_turns;
 
+/// The start of a message from a trigger or another agent.
+pub(crate) const FORWARDED: &str = "[From the ";
+
 const MAILBOX_MAX: usize = 32;
 /// The longest chain of messages between agents.
 const HOPS_MAX: u32 = 8;
@@ -158,6 +161,9 @@ pub struct Conversation {
     /// What it knows about the rejections of a content filter.
     #[serde(default, skip_serializing_if = "FilterState::is_clear")]
     filter: FilterState,
+    /// The number of the entry that started the last turn to succeed without being stopped.
+    #[serde(default)]
+    pub last_completed: u64,
 }
 
 impl Conversation {
@@ -394,8 +400,8 @@ impl Conversation {
         sender.since.get_or_insert(self.context.now);
         let text = match from {
             MessageSource::User => text,
-            MessageSource::Peer(key) => format!("[From the agent of the conversation `{key}`] {text}"),
-            MessageSource::Trigger(name) => format!("[From the trigger `{name}`] {text}"),
+            MessageSource::Peer(key) => format!("{FORWARDED}agent of the conversation `{key}`] {text}"),
+            MessageSource::Trigger(name) => format!("{FORWARDED}trigger `{name}`] {text}"),
             MessageSource::Reminder(name) => {
                 self.context.reminders.remove(&name);
                 format!("[Your reminder `{name}` is due] {text}")
@@ -553,6 +559,9 @@ impl Conversation {
             .map_or(&[][..], |context| &context.history);
         if turn.to.is_none() {
             return self.end_summary(shown, end, feedback.was_too_long);
+        }
+        if end.status == JobStatus::Succeeded && turn.stop.is_none() {
+            self.last_completed = turn.seq;
         }
         // If it failed even with less history, the cause was its own message.
         if feedback.was_too_long && end.status == JobStatus::Succeeded {

@@ -11,3 +11,4 @@ pub(crate) mod journal;
 pub mod machine;
 mod provider_retries;
 pub(crate) mod shell;
+pub mod turns;

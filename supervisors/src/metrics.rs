@@ -34,6 +34,8 @@ pub const OPEN_JOBS: &str = "anthill_supervisors_open_jobs";
 pub const STILL_SECONDS: &str = "anthill_supervisors_still_seconds";
 /// Share that is spent of a budget, by `tenant` and `period`; without a tenant, that of the common one.
 pub const BUDGET_USED_RATIO: &str = "anthill_supervisors_budget_used_ratio";
+/// Jobs that have succeeded without a clean result, by `tenant`.
+pub const UNCLEAN_JOBS: &str = "anthill_supervisors_unclean_jobs_total";
 /// Agents that have finished on a version of an artifact or an input that was not the newest any more, by `tenant`.
 pub const SUPERSEDED_RESULTS: &str = "anthill_supervisors_superseded_results_total";
 /// Ends of runs that the knowledge did not take in before the deadline, by `occasion`: `run` or `opening`.
@@ -181,6 +183,10 @@ fn describe_jobs() {
          `tenant`. Moves when a model, a program or the daemon hangs."
     );
     describe_counter!(
+        UNCLEAN_JOBS,
+        "Jobs that succeeded without a clean result, by `tenant`. Moves when a job succeeds with a failed task, a failed tool call or a drafted write."
+    );
+    describe_counter!(
         SUPERSEDED_RESULTS,
         "Agents that finished on an outdated version of an artifact or input, by `tenant`. Moves when an \
          agent's input changes while it runs."
@@ -318,6 +324,7 @@ pub fn tenant_known(tenant: &Arc<str>) {
     }
     counter!(PLANNED_PAUSES, "tenant" => Arc::clone(tenant)).increment(0);
     counter!(SUPERSEDED_RESULTS, "tenant" => Arc::clone(tenant)).increment(0);
+    counter!(UNCLEAN_JOBS, "tenant" => Arc::clone(tenant)).increment(0);
     drop(histogram!(JOB_RUN_SECONDS, "tenant" => Arc::clone(tenant)));
     gauge!(SPENT_DOLLARS, "tenant" => Arc::clone(tenant)).increment(0.0);
     anthill_actors::metrics::tenant_known(tenant);
@@ -384,6 +391,10 @@ pub(crate) fn spent(tenant: &TenantId, cost: &Amount) {
 pub(crate) fn superseded(tenant: &TenantId, results: u64) {
     let tenant = labels::TENANTS.of(tenant.as_str());
     counter!(SUPERSEDED_RESULTS, "tenant" => tenant).increment(results);
+}
+
+pub(crate) fn unclean_job(tenant: &TenantId) {
+    counter!(UNCLEAN_JOBS, "tenant" => labels::TENANTS.of(tenant.as_str())).increment(1);
 }
 
 pub(crate) fn call_decided(decision: Decision) {

@@ -232,6 +232,7 @@ impl Node {
         let services = LeadServices {
             child_host: Arc::default(),
             turn_host: Arc::default(),
+            turn_writes: tokio::sync::watch::Sender::default(),
             node_id: arguments.node_id,
             clock: Arc::clone(&arguments.clock),
             outages: Outages::new(Arc::clone(&arguments.clock)),

@@ -1,6 +1,7 @@
 //! A job's table at submission: reading it, matching it with the role, and choosing where its rows run.
 
 use std::collections::HashMap;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anthill_actors::memo::context_of_rows;
@@ -69,8 +70,7 @@ impl TableLoader<'_> {
             }
             _ => RowPlacement::Own,
         };
-        // The job does not read the file again, and its directory is private to this node.
-        let path = rows.path.file_name().unwrap_or_default().into();
+        let path = journaled_path(&rows.path);
         spec.rows = Some(Box::new(RowsSpec {
             path,
             table: Some(Arc::new(table)),
@@ -309,4 +309,18 @@ fn sample(bodies: &[Blob], size: u64, all: u64) -> Result<Vec<Blob>, UserError> 
         }
     }
     Ok(sample.finish())
+}
+
+/// Returns a table's path without the directories that are private to this node. An upload keeps its tenant and digest, for erasure.
+fn journaled_path(path: &Path) -> PathBuf {
+    let is_digest = |name: &str| {
+        format!("b3:{}", name.trim_start_matches("b3:"))
+            .parse::<Digest>()
+            .is_ok()
+    };
+    let upload = path.iter().position(|name| name.to_str().is_some_and(is_digest));
+    match upload {
+        Some(position) => path.iter().skip(position.saturating_sub(1)).collect(),
+        None => path.file_name().unwrap_or_default().into(),
+    }
 }

@@ -14,4 +14,8 @@ mod refunds;
 mod repeats;
 mod routes;
 mod scripted;
+pub(crate) mod shop;
+mod tables;
+mod teams;
 mod trouble;
+mod turns;

@@ -18,6 +18,8 @@ use serde_json::{Value, json};
 
 use crate::served::fleet;
 
+mod provenance;
+
 /// Each input of the erased user has this text, followed by the input's name.
 pub(crate) const CANARY: &str = "canaryqz";
 
@@ -93,7 +95,7 @@ fn canaries(bytes: &[u8]) -> Vec<String> {
     found
 }
 
-fn in_files(path: &Path) -> Vec<String> {
+pub(crate) fn in_files(path: &Path) -> Vec<String> {
     if let Ok(entries) = fs::read_dir(path) {
         return entries
             .flat_map(|entry| in_files(&entry.expect("an entry").path()))

@@ -1,7 +1,9 @@
 //! Workers and the model endpoint, spoken to in plain HTTP. The SDKs have tests of their own.
 
+mod billing;
 mod cluster;
 mod continuing;
+mod disclosure;
 mod endpoint;
 mod learning;
 mod leases;

@@ -61,17 +61,38 @@ impl KnowledgeHandle {
         self.call(|reply| KnowledgeMessage::GetErased { reply }).await
     }
 
-    /// Removes erased signals from this node's receipts, and deletes all receipts of an erased tenant. The archive's copies of such
+    /// Returns the recalls of outside agents of which this node has a receipt or a lesson, by their job IDs.
+    pub async fn recalls(&self, tenant: Option<&TenantId>) -> Result<BTreeSet<JobId>, KnowledgeError> {
+        let number = tenant.map(Origin::tenant_number);
+        let mut recalls = self
+            .visit(move |base, _| (base.external_teachers(number), Vec::new()))
+            .await?;
+        let mut pages = Pages::of(&*self.store);
+        while let Some(rows) = pages.next().await? {
+            let receipts = rows
+                .iter()
+                .filter(|row| row.receipt_id.is_external())
+                .filter_map(|row| kept::receipt_of(row).ok());
+            recalls.extend(
+                receipts
+                    .filter(|receipt| tenant.is_none_or(|tenant| *tenant == receipt.tenant))
+                    .map(|receipt| receipt.job_id),
+            );
+        }
+        Ok(recalls)
+    }
+
+    /// Removes erased signals from this node's receipts, and deletes all receipts of erased work. The archive's copies of such
     /// receipts are deleted.
-    pub async fn clear_receipts(&self, tenant: Option<&TenantId>) -> Result<(), KnowledgeError> {
+    pub async fn clear_receipts(&self, work: Option<&Teachers>) -> Result<(), KnowledgeError> {
         let erased = self.erased().await?;
-        if erased.is_empty() && tenant.is_none() {
+        if erased.is_empty() && work.is_none() {
             return Ok(());
         }
         let changes = |rows: &[ReceiptRow]| {
             let mut batch = KnowledgeBatch::default();
             for receipt in rows.iter().filter_map(|row| kept::receipt_of(row).ok()) {
-                if Some(&receipt.tenant) == tenant {
+                if work.is_some_and(|work| work.covers(&receipt)) {
                     batch.forgotten.push(receipt.receipt_id);
                 } else {
                     batch.replaced.extend(without(receipt, &erased));

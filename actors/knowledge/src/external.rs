@@ -131,6 +131,11 @@ impl KnowledgeHandle {
             .await
     }
 
+    /// Whether this node or its cluster still has a receipt.
+    pub async fn has_receipt(&self, id: ReceiptId) -> Result<bool, KnowledgeError> {
+        Ok(self.find(id).await?.is_some())
+    }
+
     /// Returns the embedding of a task, if a model provides one in time.
     pub async fn embed_task(&self, tenant: &TenantId, text: &str) -> Option<Vector> {
         meaning::of_text(self.embedder.as_deref()?, tenant, text).await

@@ -221,3 +221,21 @@ proptest! {
         prop_assert_eq!(merged, Ok(both));
     }
 }
+
+#[test]
+fn a_total_that_both_sides_have_changed_is_a_conflict() {
+    let texts = [
+        "- a\n\nTotal: 1\n",
+        "- a\n- b\n\nTotal: 2\n",
+        "- a\n- c\n\nTotal: 2\n",
+    ];
+    assert!(matches!(merged(TEXT, texts), Merge::Conflict(place) if place.contains("Total: 2")));
+    assert!(merged_data(texts.map(|text| json!({ "text": text }))).is_err());
+    assert!(
+        merged_data([[1, 1], [2, 1], [1, 2]].map(|[a, b]| json!({ "a": a, "b": b, "sum": a + b }))).is_err()
+    );
+    assert!(matches!(
+        merged(TEXT, [texts[0], texts[1], texts[1]]),
+        Merge::Merged(_)
+    ));
+}

@@ -152,6 +152,7 @@ impl AgentState {
     fn step_of(&self, (step_id, call): (StepId, &ModelCall), model: &ModelName) -> Step {
         let agent = self.myself.clone();
         Step {
+            is_for_row: self.arguments.spec.rows.is_some(),
             span: self.trace().step(step_id),
             retry: match call.previous.as_deref() {
                 Some(AfterFailure::Retry(retry)) => *retry,
@@ -322,7 +323,12 @@ pub(super) fn details_of(request: &ModelRequest, reply: &ModelReply) -> Option<B
         failure: (reply.stop == StopReason::Failed || reply.is_too_long())
             .then(|| Trouble::message(&reply.text)),
         names: request.raw.as_ref().map_or_else(Vec::new, |raw| {
-            [names_of(raw.api, reply), lineage::names_of(raw, reply)].concat()
+            [
+                names_of(raw, reply),
+                lineage::names_of(raw, reply),
+                Vec::from_iter(anthill_endpoint::reasoning::key_of(raw, reply)),
+            ]
+            .concat()
         }),
         chains: Vec::new(),
         turn: None,

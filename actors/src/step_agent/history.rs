@@ -1,6 +1,6 @@
 //! What a call of the model endpoint refers to, looked up in its tenant's records: earlier responses, their items and their reasoning.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anthill_contracts::codes;
@@ -11,8 +11,9 @@ use anthill_contracts::job::request::read_request;
 use anthill_contracts::ports::model::{ModelApi, ModelReply, ModelRequest, ProviderState, RawRequest};
 use anthill_contracts::ports::store::Store;
 use anthill_endpoint::json::Object;
+use anthill_endpoint::reasoning::{ReasoningKeys, has_random_id, turns_with_calls};
 use anthill_endpoint::references::{
-    name_of, output_items, previous_response, reference_in, returns_reasoning, turns_with_calls,
+    name_of, name_of_call, output_items, previous_response, reference_in, returns_reasoning,
 };
 use anthill_endpoint::{own_items, refused};
 use futures::{FutureExt as _, TryFutureExt as _};
@@ -55,7 +56,7 @@ async fn load<T: DeserializeOwned>(store: &dyn Store, digest: Digest) -> Result<
 pub(super) struct History {
     pub(super) store: Arc<dyn Store>,
     pub(super) tenant: TenantId,
-    /// The reasoning of the asking task's own calls, by their names. These need no lookup, with or without it.
+    /// The reasoning of the asking task's own calls, by their names. Calls without reasoning, or with a random ID, need no lookup.
     pub(super) own_states: BTreeMap<Digest, Option<ProviderState>>,
 }
 
@@ -85,6 +86,15 @@ fn not_found(field: &str, id: &str, code: &str) -> Unresolved {
     )))
 }
 
+/// The reasoning of the responses that a request names by their IDs, which proves that they are its own.
+type NamedStates = BTreeMap<Digest, ProviderState>;
+
+fn note_state(named: &mut NamedStates, reply: &ModelReply) {
+    if let Some((call, state)) = reply.tool_calls.first().zip(reply.state.clone()) {
+        named.insert(name_of_call(&call.call, &call.tool, &call.args), state);
+    }
+}
+
 fn check_size(bytes: usize) -> Result<(), Unresolved> {
     let message = || {
         format!(
@@ -100,24 +110,37 @@ fn check_size(bytes: usize) -> Result<(), Unresolved> {
 impl History {
     /// Fills in all that a request refers to, and measures it.
     pub(super) async fn resolve(mut self, request: &mut RawRequest) -> Result<(), Unresolved> {
+        let mut named = NamedStates::new();
         if request.api == ModelApi::Responses {
             let has_references = request.items.iter().any(|item| reference_in(item).is_some());
             if has_references || previous_response(request).is_some() {
-                let items = self.conversation(request).await?;
-                request.resolved.items = Some(self.filled_in(items).await?);
+                let items = self.conversation(request, &mut named).await?;
+                request.resolved.items = Some(self.filled_in(items, &mut named).await?);
             }
         }
         let mut states = BTreeMap::new();
         let mut has_reasoning = None;
-        for (count, name) in turns_with_calls(request).enumerate() {
+        let mut keys = ReasoningKeys::new(request);
+        let mut seen = BTreeSet::new();
+        for (count, (position, call)) in turns_with_calls(request).enumerate() {
             if count >= MISSES_MAX && states.is_empty() {
                 break;
+            }
+            let name = name_of_call(&call.call, &call.tool, &call.args);
+            // Of equal calls, the newest gets its reasoning back.
+            if !seen.insert(name) {
+                continue;
             }
             let state = match self.own_states.remove(&name) {
                 Some(None) => continue,
                 _ if *has_reasoning.get_or_insert_with(|| returns_reasoning(request)) => break,
-                Some(state) => state,
-                None => self.find(name).await?.and_then(|reply| reply.state),
+                _ if named.contains_key(&name) => named.remove(&name),
+                // One task may hold several conversations.
+                Some(state) if has_random_id(&call) => state,
+                _ => self
+                    .find(keys.of(&call, position))
+                    .await?
+                    .and_then(|reply| reply.state),
             };
             states.extend(state.map(|state| (name, state)));
         }
@@ -127,7 +150,11 @@ impl History {
     }
 
     /// Returns a request's items after those of the responses that it continues.
-    async fn conversation(&self, request: &RawRequest) -> Result<Vec<String>, Unresolved> {
+    async fn conversation(
+        &self,
+        request: &RawRequest,
+        named: &mut NamedStates,
+    ) -> Result<Vec<String>, Unresolved> {
         let mut reader = RequestReader::new(Arc::clone(&self.store));
         let mut turns = vec![own_items(request)];
         let mut bytes = 0;
@@ -135,6 +162,7 @@ impl History {
         while let Some(id) = previous.take() {
             let missing = || not_found("previous_response_id", &id, "previous_response_not_found");
             let reply = self.find(name_of(&id)).await?.ok_or_else(missing)?;
+            note_state(named, &reply);
             let body = reply
                 .raw
                 .as_ref()
@@ -154,7 +182,11 @@ impl History {
     }
 
     /// Replaces each reference by its item.
-    async fn filled_in(&self, items: Vec<String>) -> Result<Vec<String>, Unresolved> {
+    async fn filled_in(
+        &self,
+        items: Vec<String>,
+        named: &mut NamedStates,
+    ) -> Result<Vec<String>, Unresolved> {
         let mut known = BTreeMap::new();
         let mut filled = Vec::with_capacity(items.len());
         let mut bytes = 0;
@@ -168,6 +200,7 @@ impl History {
                     self.find(name_of(&reference.id))
                         .await?
                         .iter()
+                        .inspect(|reply| note_state(named, reply))
                         .flat_map(output_items),
                 );
             }

@@ -190,6 +190,7 @@ impl CallTask<'_> {
                 full,
                 granted: full.amount,
                 step: Step {
+                    is_for_row: false,
                     span: JobTrace::new(self.origin.job_id, self.spec.trace.as_ref()).step(step_id),
                     retry,
                     fallback: fallback.clone(),

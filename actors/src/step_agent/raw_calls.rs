@@ -40,6 +40,7 @@ impl AgentState {
             }
             _ => of_task.clone(),
         };
+        let address = std::mem::take(&mut raw.delivery.addressee);
         let as_question = running
             .machine
             .has_past()
@@ -81,6 +82,14 @@ impl AgentState {
                     return self.want(wanted);
                 }
             }
+        }
+        if self
+            .arguments
+            .ports
+            .models
+            .would_disclose(&address, &request.model)
+        {
+            return self.reject_question(format!("the agent addresses the local server `{address:.100}`, but `{}` is a hosted model: give the job a model of that server, or remove the agent's base URL", request.model));
         }
         let history = self.history(running);
         self.spawn(self.arguments.span.clone(), async move {

@@ -104,6 +104,7 @@ fn under_lowered_limit(mut reply: ModelReply, model: &ModelName, limit: u32) -> 
 pub(super) struct Step {
     pub(super) span: TraceParent,
     pub(super) retry: Retry,
+    pub(super) is_for_row: bool,
     pub(super) fallback: Option<ModelName>,
     /// Says that the request is about to go out.
     pub(super) tell: Box<dyn Fn(Option<Amount>) + Send + Sync>,
@@ -162,6 +163,10 @@ impl RequestTurns for TurnsOfStep {
 
     fn are_patient(&self) -> bool {
         self.turns.are_patient()
+    }
+
+    fn is_for_row(&self) -> bool {
+        self.step.is_for_row
     }
 }
 

@@ -156,7 +156,10 @@ async fn call(
     });
     let (responder, job_id, reply) = if let Some(token) = header(TASK_HEADER)? {
         call.lessons = true;
-        call.request.delivery.addressee = header(PROVIDER_HEADER)?.unwrap_or_default().to_ascii_lowercase();
+        // An agent may address the daemon itself.
+        let own = header("host")?;
+        let addressee = header(PROVIDER_HEADER)?.filter(|address| Some(*address) != own);
+        call.request.delivery.addressee = addressee.unwrap_or_default().to_ascii_lowercase();
         let responder = call.responder();
         let question = Question {
             within: header(WITHIN_HEADER)?.unwrap_or_default().to_owned(),
@@ -222,10 +225,9 @@ async fn add_lessons(
     let teaching = &session.colony.teaching;
     // A change to the system prompt would invalidate the provider's cache, and the signatures of earlier reasoning.
     let continued = anthill_endpoint::lineage::continued(request);
-    let recalled = match continued {
-        Some(response) => teaching.recall_after(query, response).await?,
-        None => teaching.recall(query).await?,
-    };
+    let recalled = teaching
+        .recall_for_call(query, continued, anthill_endpoint::end_users(request))
+        .await?;
     anthill_endpoint::add_lessons(request, &recalled.text);
     let own = &request.delivery.id;
     request.delivery.id = match continued {

@@ -4,7 +4,7 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::erasure::{Erasure, ErasureRequest};
+use anthill_contracts::ports::erasure::{ErasureReport, ErasureRequest};
 use anthill_contracts::ports::identity::Role;
 use anthill_contracts::ports::operations::{
     Collection, CollectionRequest, Degradation, DegradeRequest, Finalized, Health, Hold, HoldRequest,
@@ -102,7 +102,7 @@ pub(crate) fn data_routes() -> Vec<Route> {
             erase,
         )
         .takes::<ErasureRequest>()
-        .answers::<Erasure>(),
+        .answers::<ErasureReport>(),
         Route::post(
             "/v1/nodes/finalize",
             Role::Admin,
@@ -178,8 +178,8 @@ async fn collect(session: Session, InBody(request): InBody<CollectionRequest>) -
     Ok(Json(session.colony.upkeep.collect(request).await?))
 }
 
-async fn erase(session: Session, InBody(request): InBody<ErasureRequest>) -> Answer<Erasure> {
-    Ok(Json(session.colony.upkeep.erase(request).await?))
+async fn erase(session: Session, InBody(request): InBody<ErasureRequest>) -> Answer<ErasureReport> {
+    Ok(Json(session.colony.upkeep.erase_with_report(request).await?))
 }
 
 async fn finalize(session: Session) -> Answer<Finalized> {

@@ -5,6 +5,7 @@ use anthill_contracts::id::{ApprovalId, ToolCallId};
 use anthill_contracts::job::call::{CallState, Finding, Resolution, Verdict};
 use anthill_contracts::ports::calls::{CallRow, CallView};
 use anthill_contracts::ports::colony::JobControl;
+use futures::{StreamExt as _, stream};
 
 use crate::call::Call;
 use crate::view::{self, exact};
@@ -70,6 +71,26 @@ impl CallAnswer {
             _ => format!("`{tool}` is approved{renewed}; {job_id} continues, and checks the policy again"),
         }
     }
+}
+
+/// Submits several answers at a time, so that their job does not pause after each. One that is rejected does not stop the others.
+pub(crate) async fn submit_all(answers: &[CallAnswer], control: &dyn JobControl) -> Result<(), UserError> {
+    const AT_ONCE: usize = 16;
+    let results = stream::iter(answers)
+        .map(|answer| answer.submit(control))
+        .buffer_unordered(AT_ONCE);
+    let errors: Vec<_> = results.filter_map(async |result| result.err()).collect().await;
+    errors.first().map_or(Ok(()), |first| {
+        Err(UserError::new(
+            first.code,
+            format!(
+                "{} of {} answers were rejected, the first: {}",
+                errors.len(),
+                answers.len(),
+                first.message
+            ),
+        ))
+    })
 }
 
 #[cfg(test)]

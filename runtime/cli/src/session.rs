@@ -33,7 +33,7 @@ use serde_json::{Value, json};
 
 use self::table::TableOutput;
 use crate::call::Call;
-use crate::call_answer::CallAnswer;
+use crate::call_answer::{CallAnswer, submit_all};
 use crate::config::Config;
 use crate::connect::{self, Workplace};
 use crate::console::{Console, Failure};
@@ -74,6 +74,8 @@ pub(crate) enum Continuation {
     Answer(TaskId, String),
     /// With an approval, a denial or a resolution.
     Call(CallAnswer),
+    /// With many of those.
+    Calls(Vec<CallAnswer>),
 }
 
 impl Continuation {
@@ -144,7 +146,7 @@ impl<'a> Session<'a> {
     /// Carries a new job out to its end and answers with the exit code.
     pub async fn run(mut self, spec: JobSpec, out: Option<PathBuf>) -> Result<u8, Failure> {
         match self.begin(spec, out).await {
-            Ok(begun) => self.follow(begun).await,
+            Ok(begun) => Box::pin(self.follow(begun)).await,
             Err(failure) => self.refuse(failure.into_problem()).await,
         }
     }
@@ -289,6 +291,7 @@ impl<'a> Session<'a> {
         let resumed = match how {
             Continuation::Resume(how) => control.resume(job_id, how).await,
             Continuation::Answer(task_id, text) => control.answer(job_id, task_id, text).await,
+            Continuation::Calls(answers) => submit_all(&answers, &**control).await,
             Continuation::Call(answer) => self.answer(&answer).await,
         };
         match resumed {
@@ -299,7 +302,7 @@ impl<'a> Session<'a> {
                     target,
                     _folder: folder,
                 };
-                self.follow(begun).await
+                Box::pin(self.follow(begun)).await
             }
             Err(problem) => self.refuse(problem).await,
         }
@@ -489,7 +492,7 @@ impl<'a> Session<'a> {
         let mut skipped = summary.result.iter().flat_map(|result| &result.skipped);
         let has_failures = self.is_strict
             && row.status == JobStatus::Succeeded
-            && (row.trouble.is_some() || skipped.any(items::is_unread));
+            && (!row.is_clean() || skipped.any(items::is_unread));
         if has_failures {
             summary.exit = codes::JOB_HAS_FAILURES.exit;
         }
@@ -502,7 +505,12 @@ impl<'a> Session<'a> {
         let exit = verdict(row)?;
         applied?;
         if has_failures {
-            let message = format!("{} `{}` has failed items or tool calls", row.job_id, row.name);
+            let flaw = if row.trouble.is_none() && !row.is_clean() {
+                "only drafted its writes"
+            } else {
+                "failed items or tool calls"
+            };
+            let message = format!("{} `{}` has {flaw}", row.job_id, row.name);
             return Err(UserError::new(&codes::JOB_HAS_FAILURES, message).into());
         }
         match self.view.lost().map_or(shown, Err) {

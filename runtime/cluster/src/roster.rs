@@ -115,6 +115,14 @@ impl Roster {
         }
     }
 
+    /// Returns the number and the name of each node that is not revoked.
+    pub fn members(&self) -> Vec<(u64, String)> {
+        let members = self.nodes.iter().filter(|(_, (_, row))| row.revoked.is_none());
+        members
+            .filter_map(|(node, (_, row))| Some((*node, row.enrolled.last()?.name.clone())))
+            .collect()
+    }
+
     /// Returns whether a node was revoked.
     pub fn is_revoked(&self, node: u64) -> bool {
         self.nodes

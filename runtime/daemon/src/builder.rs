@@ -23,6 +23,7 @@ use crate::booked_embedder::BookedEmbedder;
 use crate::boot::{self, NodeDependencies};
 use crate::config::Config;
 use crate::own_node::OwnNode;
+use crate::services::conversations::writes;
 use crate::services::fleet::enroll;
 use crate::services::holds;
 use crate::services::traces::Traces;
@@ -132,14 +133,14 @@ impl<'a> NodeBuilder<'a> {
             None => Traces::start(&config, Arc::clone(&stores.of_jobs), control, &clock)?,
             Some(_) => None,
         };
-        let enrolled = match of_cluster {
+        let (enrollment, archive) = match of_cluster {
             Some(shared) => {
                 let cluster = (&*shared.control, Arc::clone(&shared.facts));
-                Some(enroll(&config, &*stores.knowledge, cluster, &clock).await?)
+                Some(enroll(&config, &*stores.knowledge, cluster, &clock).await?).unzip()
             }
-            None => None,
+            None => (None, None),
         };
-        let (enrollment, archive) = enrolled.unzip();
+
         let store = Arc::clone(&stores.of_jobs) as _;
         let has_limits = self.trial_dir.is_none() && policy::limits_tenants(real);
         let is_bound = has_limits || !holds.is_empty() || restored_at.is_some() || !self.agents.is_empty();
@@ -172,13 +173,16 @@ impl<'a> NodeBuilder<'a> {
                 .map_or_else(Gate::open, |shares| shares.gate(parts.trust)),
         };
         let logins = logins(real, of_cluster);
+
         let mut arguments = boot::arguments(&config, dependencies, parts.policy, self.functions, logins);
         arguments.node_id = parts.node_id;
         if let Some(cluster) = parts.stores {
             arguments.open_sources = cluster.open_sources;
         }
+        let node = boot::start(wrap(arguments)).await?;
+        node.offer_turn_writes(writes::source(boot::lazy_control(real), Arc::clone(&clock)));
         Ok(OwnNode {
-            node: boot::start(wrap(arguments)).await?,
+            node,
             store: stores.prompt,
             local: stores.local,
             knowledge: stores.knowledge,

@@ -24,6 +24,7 @@ pub mod lineage;
 mod live;
 pub mod output;
 mod prompt;
+pub mod reasoning;
 pub mod references;
 mod request;
 mod stop;
@@ -34,7 +35,7 @@ pub mod view;
 pub use errors::{CallError, refused};
 pub use live::LiveEvents;
 pub use prompt::ToolUse;
-pub use request::{add_lessons, latest_prompt, own_items};
+pub use request::{add_lessons, end_users, latest_prompt, own_items};
 pub use stop::StopSequences;
 
 /// The paths of model calls.

@@ -8,17 +8,11 @@ use anthill_contracts::ports::model::{ModelReply, RawRequest};
 
 use crate::json::Object;
 use crate::references::{call_in, name_of, name_of_call, previous_response};
-use crate::request::{prompts, text_of};
+use crate::request::{end_users, prompts, text_of};
 
 fn name(request: &RawRequest, mark: &[u8]) -> Digest {
     let opening = prompts(request).next().unwrap_or_default();
-    let labels = Object::of(&request.delivery.labels);
-    let user = [
-        labels.text("user"),
-        labels.text("safety_identifier"),
-        labels.object("metadata").text("user_id"),
-    ]
-    .concat();
+    let user = end_users(request).concat();
     Digest::of_parts([b"lessons".as_slice(), user.as_bytes(), opening.as_bytes(), mark])
 }
 

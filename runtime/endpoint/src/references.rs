@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::ports::model::{Delivery, ModelApi, ModelReply, RawRequest, Resolved};
-use anthill_contracts::ports::tool::canonical_json;
+use anthill_contracts::ports::tool::{ToolCall, canonical_json};
 use serde_json::Value;
 
 use crate::json::{Object, Raw};
@@ -41,16 +41,12 @@ pub fn arguments_of(text: &str) -> Value {
 }
 
 /// Returns the names under which a reply is recorded.
-pub fn names_of(api: ModelApi, reply: &ModelReply) -> Vec<Digest> {
-    let call = reply.tool_calls.first().filter(|_| reply.state.is_some());
-    let mut names: Vec<_> = call
-        .iter()
-        .map(|call| name_of_call(&call.call, &call.tool, &call.args))
-        .collect();
+pub fn names_of(request: &RawRequest, reply: &ModelReply) -> Vec<Digest> {
+    let mut names = Vec::new();
     if let Some(raw) = reply
         .raw
         .as_ref()
-        .filter(|raw| api == ModelApi::Responses && raw.refusal.is_none())
+        .filter(|raw| request.api == ModelApi::Responses && raw.refusal.is_none())
     {
         let response = Object::of(&raw.body);
         let ids = response
@@ -113,6 +109,10 @@ pub fn reference_in(item: &str) -> Option<Reference> {
 
 /// Returns the name of the first tool call in an item.
 pub(crate) fn call_in(api: ModelApi, item: &Object) -> Option<Digest> {
+    first_call(api, item).map(|call| name_of_call(&call.call, &call.tool, &call.args))
+}
+
+pub(crate) fn first_call(api: ModelApi, item: &Object) -> Option<ToolCall> {
     let (id, call) = match api {
         ModelApi::Chat => {
             let call = item.list("tool_calls").into_iter().next()?;
@@ -127,15 +127,19 @@ pub(crate) fn call_in(api: ModelApi, item: &Object) -> Option<Digest> {
             let call = blocks
                 .into_iter()
                 .find(|block| block.text("type") == "tool_use")?;
-            return Some(name_of_call(
-                &call.text("id"),
-                &call.text("name"),
-                &call.read("input"),
-            ));
+            return Some(ToolCall {
+                call: call.text("id"),
+                tool: call.text("name"),
+                args: call.read("input"),
+            });
         }
     };
     let text = call.text("arguments") + &call.text("input");
-    Some(name_of_call(&id, &call.text("name"), &arguments_of(&text)))
+    Some(ToolCall {
+        call: id,
+        tool: call.text("name"),
+        args: arguments_of(&text),
+    })
 }
 
 fn has_reasoning(item: &Object) -> bool {
@@ -150,16 +154,6 @@ pub fn returns_reasoning(request: &RawRequest) -> bool {
         .conversation()
         .iter()
         .any(|item| has_reasoning(&Object::of(item)))
-}
-
-/// Returns the names of the turns whose reasoning may be on record, newest first.
-pub fn turns_with_calls(request: &RawRequest) -> impl Iterator<Item = Digest> + Send {
-    let items = request
-        .conversation()
-        .iter()
-        .rev()
-        .filter(|_| request.api.generates());
-    items.filter_map(|item| call_in(request.api, &Object::of(item)))
 }
 
 /// Puts recorded reasoning back into the items that a provider is sent. Returns whether there was any.

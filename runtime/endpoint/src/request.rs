@@ -225,3 +225,14 @@ pub(crate) fn add_instructions(request: &mut RawRequest, text: &str) {
     append(&mut fields, name);
     request.fields = fields.to_string();
 }
+
+/// Returns the names that a request gives its end user.
+pub fn end_users(request: &RawRequest) -> Vec<String> {
+    let labels = Object::of(&request.delivery.labels);
+    let names = [
+        labels.text("user"),
+        labels.text("safety_identifier"),
+        labels.object("metadata").text("user_id"),
+    ];
+    names.into_iter().filter(|name| !name.is_empty()).collect()
+}

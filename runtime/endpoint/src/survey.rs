@@ -7,7 +7,7 @@ use crate::json::{Object, Raw, is_empty};
 
 /// Fields that raise the price, run something at the provider, choose another model, or lift the output limit. Those from
 /// `plugins` on belong to gateways and self-hosted servers.
-const GUARDED_FIELDS: [&str; 24] = [
+const GUARDED_FIELDS: [&str; 25] = [
     "audio",
     "background",
     "container",
@@ -20,6 +20,7 @@ const GUARDED_FIELDS: [&str; 24] = [
     "prompt",
     "service_tier",
     "speed",
+    "thread",
     "web_search_options",
     "plugins",
     "api_base",
@@ -35,7 +36,7 @@ const GUARDED_FIELDS: [&str; 24] = [
 ];
 
 /// Features that no operator can allow: they name objects that other tenants may have stored, or end after the response.
-pub const NEVER_ALLOWED: [&str; 3] = ["background", "container", "conversation"];
+pub const NEVER_ALLOWED: [&str; 4] = ["background", "container", "conversation", "thread"];
 
 /// The types of tools that the client runs, without the date that Anthropic appends.
 const CLIENT_TOOLS: [&str; 9] = [
@@ -192,4 +193,34 @@ fn inner_parts(holder: &Object, found: &mut Resolved, depth: usize) -> usize {
 /// Whether a field is one that an operator has to allow.
 pub(crate) fn is_guarded(name: &str) -> bool {
     GUARDED_FIELDS.contains(&name) || name == "reasoning.mode"
+}
+
+/// Whether the provider may count input that the size of a request does not show, such as a fetched file or a search's results.
+pub fn has_hidden_input(request: &RawRequest) -> bool {
+    !request.resolved.guarded.is_empty()
+        || request.resolved.file_bytes + request.resolved.images > 0
+        || compacts(request)
+}
+
+/// Whether the provider may summarize the conversation first, for which it reads the prompt once more.
+fn compacts(request: &RawRequest) -> bool {
+    Object::of(&request.fields)
+        .get("context_management")
+        .is_some_and(|edits| edits.get().contains("compact"))
+}
+
+/// Whether a request asks for `OpenAI`'s long cache, whose writes cost twice as much and are not counted apart.
+pub fn writes_long_cache(request: &RawRequest) -> bool {
+    let ttl = Object::of(&request.fields)
+        .object("prompt_cache_options")
+        .text("ttl");
+    !["", "5m", "30m"].contains(&ttl.as_str())
+}
+
+/// Returns how many more times than usual the prompt may be billed, because of long cache writes and compaction.
+pub fn extra_prompt_costs(request: &RawRequest) -> u64 {
+    let mut texts = request.conversation().iter().chain([&request.fields]);
+    let is_long =
+        writes_long_cache(request) || texts.any(|json| json.contains("\"ttl\"") && json.contains("\"1h\""));
+    (1 + u64::from(is_long)) * (1 + u64::from(compacts(request))) - 1
 }

@@ -8,6 +8,7 @@
 //!
 //! It may depend on `contracts`, `text`, `otp` and `endpoint`.
 
+pub mod address;
 mod builtin;
 mod catalog;
 mod config;

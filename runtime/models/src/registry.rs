@@ -15,10 +15,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use anthill_contracts::id::ModelName;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::fleet::ProviderNews;
-use anthill_contracts::ports::model::{Answerer, ModelDelay, ModelError, Models, Provider};
+use anthill_contracts::ports::model::{Answerer, ModelDelay, ModelError, Models, Price, Provider};
 use metered::Metered;
 
-use crate::KeyResolver;
 use crate::builtin::{Builtin, EXTRACT};
 use crate::catalog::{Catalog, ModelFacts, PriceTable};
 use crate::config::{BUILTIN, ConfigError, ModelsConfig, ProviderConfig, SCRIPTED};
@@ -29,6 +28,7 @@ use crate::remote::peers::Peers;
 use crate::remote::{Remote, RemoteParts};
 use crate::route::{Route, Way};
 use crate::scripted::Scripted;
+use crate::{KeyResolver, address};
 
 /// Most script files that are held open at a time.
 const SCRIPTS_MAX: usize = 64;
@@ -190,6 +190,32 @@ impl Registry {
         self.known().config.providers.keys().cloned().collect()
     }
 
+    /// Returns the configured providers at a host with an optional port.
+    pub fn providers_at(&self, server: &str) -> Vec<String> {
+        let known = self.known();
+        let providers = known.config.providers.iter();
+        providers
+            .filter(|(name, config)| {
+                config
+                    .endpoint(name)
+                    .is_ok_and(|url| address::matches(server, &url))
+            })
+            .map(|(name, _)| name.clone())
+            .collect()
+    }
+
+    /// Returns the price of each model that a table or the configuration lists.
+    pub fn prices(&self) -> BTreeMap<ModelName, Price> {
+        let models = self
+            .catalog
+            .names()
+            .into_iter()
+            .filter_map(|name| name.parse().ok());
+        models
+            .filter_map(|model| self.catalog.price(&model).map(|price| (model, price)))
+            .collect()
+    }
+
     /// Returns the names of all providers.
     pub fn provider_names(&self) -> BTreeSet<String> {
         let local = [BUILTIN, SCRIPTED].map(str::to_owned);
@@ -335,6 +361,18 @@ impl Registry {
 }
 
 impl Models for Registry {
+    fn would_disclose(&self, server: &str, model: &ModelName) -> bool {
+        let is_hosted = |name: &str| {
+            let url = self
+                .known()
+                .remotes
+                .get(name)
+                .and_then(|config| config.endpoint(name).ok());
+            url.is_some_and(|url| address::is_hosted(&url))
+        };
+        address::is_local(server) && !is_hosted(server) && is_hosted(model.provider())
+    }
+
     fn provider(&self, model: &ModelName) -> Result<Arc<dyn Provider>, ModelError> {
         let mut known = self.known();
         let known = &mut *known;

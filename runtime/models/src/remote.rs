@@ -220,9 +220,18 @@ impl Provider for Remote {
             capped_limit(request, &facts.options),
             facts.price.map(Price::from),
         );
+        let tokens_in = worst.amount.tokens_in;
+        let repeats = request
+            .raw
+            .as_deref()
+            .map_or(0, anthill_endpoint::survey::extra_prompt_costs);
+        let extra = facts.price.map_or(0, |price| {
+            Price::from(price).dearest(tokens_in).cost(tokens_in * repeats, 0)
+        });
         for amount in worst.floor.iter_mut().chain([&mut worst.amount]) {
             amount.usd_micro = amount
                 .usd_micro
+                .saturating_add(extra)
                 .saturating_add(passing::surcharge(&self.config, request));
             if counts_tokens(request) {
                 *amount = amount.minus(amount.of_models());

@@ -19,6 +19,9 @@ const LISTED_MAX: usize = 100;
 /// Number of counted jobs that are remembered, so that one which is resumed and ends again counts once.
 const REMEMBERED: usize = 256;
 
+/// By how many thousandths the candidate's mean score may be lower when a rollout advances by itself.
+const SCORE_TOLERANCE: u64 = 50;
+
 /// A rollout with the state of its tests.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Course {
@@ -32,6 +35,9 @@ pub struct Course {
     /// Jobs from before this time have been waited for already.
     #[serde(default)]
     pub awaited_until: Timestamp,
+    /// The number of scored jobs and the sum of their scores in thousandths, of the stable version and of the candidate.
+    #[serde(default)]
+    scores: [(u64, u64); 2],
 }
 
 /// The end of a stage. The jobs that end first are no fair sample, since a failure may be slow.
@@ -80,6 +86,7 @@ impl Course {
             counted: VecDeque::new(),
             closing: None,
             awaited_until: Timestamp::default(),
+            scores: Default::default(),
         }
     }
 
@@ -191,6 +198,23 @@ impl Course {
                 RolloutState::RolledBack,
                 format!("the candidate is worse in {trigger}, after {jobs} of its jobs"),
             );
+        }
+    }
+
+    /// Counts a job like [`Self::observe`], with the mean score of its checks if it has one.
+    pub fn observe_scored(&mut self, job_id: JobId, trial: Trial, job: Tally, score: Option<u64>) {
+        let was_counted = self.counted.contains(&job_id);
+        self.observe(job_id, trial, job);
+        if let Some(score) = score.filter(|_| !was_counted && self.counted.contains(&job_id)) {
+            let (jobs, sum) = &mut self.scores[usize::from(trial.is_candidate)];
+            *jobs += 1;
+            *sum += score;
+            self.rollout.why = match self.scores.map(|(jobs, sum)| sum.checked_div(jobs)) {
+                [Some(stable), Some(candidate)] if candidate + SCORE_TOLERANCE < stable => {
+                    format!("its checks score {}%, against {}%", candidate / 10, stable / 10)
+                }
+                _ => String::new(),
+            };
         }
     }
 

@@ -25,11 +25,9 @@ use anthill_contracts::ports::store::{
 };
 
 use calls::CallFacts;
-use trouble::Failures;
 use unjudged::Unjudged;
 
 mod calls;
-mod trouble;
 mod unjudged;
 
 /// A job's rows that may still change.
@@ -53,7 +51,6 @@ pub struct JobFold {
     /// One element for each ledger entry.
     calls: Vec<CallFacts>,
     unjudged: Unjudged,
-    failures: Failures,
     /// The warning about the first table that a map reads in chunks.
     chunked_table: Option<String>,
 }
@@ -134,7 +131,6 @@ impl JobFold {
             versions: HashMap::new(),
             calls: Vec::new(),
             unjudged: Unjudged::default(),
-            failures: Failures::default(),
             chunked_table: None,
         }
     }
@@ -214,7 +210,7 @@ impl JobFold {
             draft: spec.draft,
             effects: state.calls.counts(),
             provenance: state.provenance.clone(),
-            trouble: self.failures.trouble(state),
+            trouble: state.trouble(),
             user: spec.end_user().cloned(),
             labels: spec.labels.clone(),
             conversation: spec.conversation.as_ref().map(|context| context.key.clone()),
@@ -238,7 +234,10 @@ impl JobFold {
             status: task.status,
             attempt: task.attempt,
             reason: task.reason,
-            detail: task.detail.as_deref().map(str::to_owned),
+            detail: task.detail.as_deref().map(str::to_owned).or_else(|| {
+                let is_answered_row = task.status == TaskStatus::Succeeded && self.state.table().is_some();
+                is_answered_row.then(|| self.state.flaw_of(task_id))?
+            }),
             spent: task.spent,
             reused: task.reused.as_deref().cloned(),
             output: task.output,
@@ -304,7 +303,6 @@ impl JobFold {
                 }
             }
             self.note_calls(frame.at, delta);
-            self.failures.note(&self.state, &event, &changed);
             self.list(event, (frame.at, changed.first().copied()), delta);
             delta.tasks.extend(changed);
         }

@@ -21,5 +21,6 @@ pub mod script;
 pub mod sentence;
 pub mod share;
 pub mod toml_file;
+pub mod totals;
 pub mod variables;
 pub mod word;

@@ -69,6 +69,7 @@ mod ending;
 mod frames;
 mod history;
 mod inheritance;
+mod interrupts;
 mod ladder;
 mod learning;
 mod listed_text;
@@ -101,6 +102,8 @@ mod standing;
 mod steering;
 mod tasks;
 mod texts;
+mod tree_history;
+mod turn_history;
 mod waiting;
 mod workspace;
 
@@ -119,6 +122,7 @@ pub use messages::{Cx, Invalidation, JobRequest, LeadInput, LeadStep};
 pub use planning::{PlanProposal, PlanRequest};
 pub use questions::PersonAnswer;
 pub use reading::{Answers, Compared, Found, QuestionDraft, Reading, Subject};
+pub use turn_history::TurnWrites;
 
 /// Appends that may be under way at once: one that is synced, and one that the store finds when it is done.
 pub const FRAMES_AHEAD_MAX: usize = 2;
@@ -200,6 +204,10 @@ pub struct Lead<B = NoBugs> {
     stopping: bool,
     /// Whether work was handed in since the job began to close.
     gets_on: bool,
+    /// The tasks of rows that their provider has failed, each with the number of rows that it had answered by then.
+    unanswered_rows: BTreeMap<TaskId, usize>,
+    /// Whether the job starts no more writes, because it is about to be cancelled.
+    is_interrupted: bool,
     state: LeadState,
     bugs: B,
 }
@@ -255,6 +263,8 @@ impl<B: Bugs> Lead<B> {
             concluded: false,
             stopping: false,
             gets_on: false,
+            unanswered_rows: BTreeMap::new(),
+            is_interrupted: false,
             state: LeadState::New,
             bugs,
         }
@@ -536,6 +546,10 @@ impl<B: Bugs> Lead<B> {
             JobRequest::Call(answer) => self.on_call_answer(&answer).map(|()| false),
             JobRequest::Relayed(answers) => {
                 self.on_relayed(&answers);
+                Ok(false)
+            }
+            JobRequest::Interrupt => {
+                self.is_interrupted = true;
                 Ok(false)
             }
             JobRequest::PauseWithParent => {

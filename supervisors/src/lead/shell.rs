@@ -63,6 +63,7 @@ use super::machine::Inheritance;
 use super::machine::{
     AgentPlan, AgentTask, Cx, Invalidation, JobRequest, Lead, LeadInput, LeadStep, Listed, Prices,
 };
+use super::turns;
 use crate::lead::machine::{Lookup, PartialResult, PlanProposal, PlanRequest, Reading};
 use crate::metrics;
 use crate::node::bundles::Bundles;
@@ -97,6 +98,7 @@ pub(crate) struct LeadServices {
     pub(crate) child_host: Arc<OnceLock<ChildHost>>,
     /// The conversations, once the node has them.
     pub(crate) turn_host: Arc<OnceLock<Weak<dyn TurnHost>>>,
+    pub(crate) turn_writes: watch::Sender<Option<turns::TurnWritesSource>>,
 }
 
 /// What agents need beside the job's own sources.
@@ -760,6 +762,10 @@ async fn inheritance_of(
         Parent::add_live_forks(&*services.store, family, job.job_id, &mut inheritance).await?;
     }
     Parent::identify_calls(&*services.store, &ports.roles, &mut inheritance).await?;
+    if let Some(spec) = spec.filter(|_| !job.job_id.is_child()) {
+        let source = services.turn_writes.borrow().clone();
+        turns::inherit(&*services.store, source, job, spec, &mut inheritance).await?;
+    }
     Ok(inheritance)
 }
 

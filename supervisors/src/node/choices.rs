@@ -10,15 +10,29 @@ use anthill_contracts::job::choice::Choice;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::conversations::TurnHost;
 use anthill_contracts::ports::gateway::WorkerDirectory;
+use anthill_contracts::ports::store::{JobRow, StoreError};
 
 use super::bundles::Kept;
 use super::{Listing, Node, defect};
 use crate::choosing::{Chooser, has_choices, has_needs};
+use crate::lead::machine::TurnWrites;
+use crate::lead::turns::{TurnWritesSource, writes_of};
 
 impl Node {
     /// Lets the agents of turns reach their conversations.
     pub fn offer_conversations(&self, host: Weak<dyn TurnHost>) {
         self.services.turn_host.get_or_init(|| host);
+    }
+
+    /// Lets turns read the writes of their conversations. A service that writes conversations replaces the source with its own handle,
+    /// because each handle has a cache.
+    pub fn offer_turn_writes(&self, source: TurnWritesSource) {
+        self.services.turn_writes.send_replace(Some(source));
+    }
+
+    /// Returns the writes that an ended turn shares with later ones.
+    pub async fn turn_writes(&self, row: &JobRow, is_interrupted: bool) -> Result<TurnWrites, StoreError> {
+        writes_of(&*self.services.store, row, is_interrupted).await
     }
 
     /// Returns a check of whether a job's current run on this node has paused or lost the job. Later runs do not change its result.

@@ -147,6 +147,7 @@ pub(super) async fn note(
         JobRequest::Compensate { .. }
         | JobRequest::Relayed(_)
         | JobRequest::PauseWithParent
+        | JobRequest::Interrupt
         | JobRequest::RetryRows { .. } => {
             return Err(UserError::new(&codes::DEFECT, "this request needs a lead"));
         }

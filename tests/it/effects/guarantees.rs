@@ -12,11 +12,12 @@ use self::sequence::Sequence;
 
 mod books;
 mod sequence;
+mod units;
 
 /// Sequences that run at once. They mostly wait.
 const THREADS: usize = 4;
 
-fn run_sequences(seeds: u64, database: impl Fn() -> Option<String> + Sync) {
+fn run_sequences(seeds: u64, run: impl Fn(u64) -> Result<(), String> + Sync) {
     let only = anthill::config::environment().remove("SIM_SEED");
     let only = only.and_then(|seed| seed.to_str()?.parse::<u64>().ok());
     let next = AtomicU64::new(only.unwrap_or(0));
@@ -26,7 +27,7 @@ fn run_sequences(seeds: u64, database: impl Fn() -> Option<String> + Sync) {
         while let seed = next.fetch_add(1, Ordering::Relaxed)
             && seed < end
         {
-            let outcome = Sequence::start(seed, database().as_deref()).run();
+            let outcome = run(seed);
             failures
                 .lock()
                 .expect("a lock")
@@ -44,11 +45,26 @@ fn run_sequences(seeds: u64, database: impl Fn() -> Option<String> + Sync) {
 
 #[test]
 fn the_guarantees_hold_on_a_single_daemon() {
-    run_sequences(extent(8, 350), || None);
+    run_sequences(extent(8, 350), |seed| Sequence::start(seed, None).run());
 }
 
 #[test]
 fn the_guarantees_hold_in_a_cluster() {
     let Some(postgres) = Postgres::start() else { return };
-    run_sequences(extent(2, 150), || Some(postgres.database()));
+    run_sequences(extent(2, 150), |seed| {
+        Sequence::start(seed, Some(&postgres.database())).run()
+    });
+}
+
+#[test]
+fn they_hold_for_teams_chats_and_tables_on_a_single_daemon() {
+    run_sequences(extent(4, 350), |seed| units::run(seed, None));
+}
+
+#[test]
+fn they_hold_for_teams_chats_and_tables_in_a_cluster() {
+    let Some(postgres) = Postgres::start() else { return };
+    run_sequences(extent(1, 150), |seed| {
+        units::run(seed, Some(&postgres.database()))
+    });
 }

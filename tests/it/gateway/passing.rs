@@ -195,10 +195,7 @@ fn a_name_that_several_providers_fit_goes_to_the_vendor_of_its_protocol() {
         &json!({ "name": "own", "goal": "Help.", "bundle": "support" }),
     );
     let token = client.lease(NONE).token;
-    for (host, path) in [
-        ("gateway.anthropic.example.com", CHAT),
-        ("api.anthropic.com", "/v1/messages"),
-    ] {
+    for (host, path) in [("api.openai.com", CHAT), ("api.anthropic.com", "/v1/messages")] {
         client.post_with(
             CHAT,
             &format!("anthill-task: {token}\r\nanthill-provider: {host}\r\n"),
@@ -581,6 +578,7 @@ pub(super) fn continue_a_conversation(
     let by_id = json!({ "model": "fake/m", "previous_response_id": response["id"], "input": [result] });
     let by_items = json!({ "model": "fake/m", "input": input });
     let rebuilt = chat(&json!({ "model": "fake/m", "messages": [
+        { "role": "system", "content": "Once." },
         { "role": "user", "content": "Find it." },
         { "role": "assistant", "tool_calls": [{ "id": "c1", "type": "function", "function": { "name": "look", "arguments": "{ }" } }] },
         { "role": "tool", "tool_call_id": "c1", "content": "found" },
@@ -591,7 +589,7 @@ pub(super) fn continue_a_conversation(
         let places = ["Find it.", "SIGNED", "found"].map(|part| received().find(part));
         assert!(places[0].is_some() && places.is_sorted(), "{}", received());
         assert!(
-            !received().contains("Once.") && !received().contains("previous_response_id"),
+            received().contains("Once.") == (path == CHAT) && !received().contains("previous_response_id"),
             "{}",
             received()
         );

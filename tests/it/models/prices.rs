@@ -167,3 +167,21 @@ fn the_models_of_the_docs_have_a_price() {
         assert!(shown.contains("the built-in table"), "{shown}");
     }
 }
+
+#[test]
+fn an_import_names_the_prices_that_it_lowers() {
+    let rig = rig();
+    let mut table = litellm();
+    rig.place.write("table.json", table.to_string());
+    assert!(
+        !rig.command(&["prices", "import", "table.json"])
+            .ok()
+            .contains("lower")
+    );
+    table["new"]["output_cost_per_token"] = 4e-6.into();
+    rig.place.write("table.json", table.to_string());
+    assert_mentions(
+        &rig.command(&["prices", "import", "table.json"]).ok(),
+        &["anthropic/new", "$4.00 out", "$8.00 out"],
+    );
+}

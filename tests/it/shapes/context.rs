@@ -158,7 +158,7 @@ fn a_subtask_spends_its_parents_budget_and_its_failure_stays_with_it() {
 }
 
 #[test]
-fn an_overdue_subtask_is_cancelled_with_everything_below_it() {
+fn an_overdue_subtask_fails_and_everything_below_it_is_cancelled() {
     let gate = Gate::default();
     let held = gate.clone();
     let team = Team::new(move |call| match () {
@@ -173,12 +173,13 @@ fn an_overdue_subtask_is_cancelled_with_everything_below_it() {
     gate.open();
     assert!(result.contains("its deadline has passed"), "{result}");
     let show = team.show();
+    assert_eq!(show["tasks"][1]["status"], "failed");
     assert!(
         show["tasks"]
             .as_array()
             .into_iter()
             .flatten()
-            .skip(1)
+            .skip(2)
             .all(|task| task["status"] == "skipped"),
         "{show}"
     );

@@ -193,9 +193,7 @@ fn a_later_subtask_times_out_while_its_parent_waits_for_an_earlier_one() {
     ];
     let team = team_of(subtasks, move |call| (held.pass(), call.says("done")).1);
     let result = team.result_after_kill(&gate, |team| {
-        json!(team.events("plan_patched"))
-            .to_string()
-            .contains("deadline")
+        json!(team.events("task_failed")).to_string().contains("deadline")
     });
     assert!(
         result.contains("done") && result.contains("its deadline has passed"),

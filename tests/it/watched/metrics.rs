@@ -125,7 +125,12 @@ anthill_actors_knowledge_replica_lag_seconds
 ";
 
 /// What no such workload moves, with the reason, and with the test that does.
-const UNMOVED: [(&str, &str, &str); 38] = [
+const UNMOVED: [(&str, &str, &str); 39] = [
+    (
+        "anthill_supervisors_unclean_jobs_total",
+        "a failure within a job",
+        "tests/it/effects/teams.rs::a_subtask_that_times_out_has_failed",
+    ),
     (
         "anthill_supervisors_subtasks_total",
         "a team",

@@ -13,6 +13,7 @@ use super::*;
 fn turns_of_step(turns: Arc<dyn RequestTurns>, told: &Arc<Semaphore>) -> (TurnsOfStep, Arc<SetOnce<()>>) {
     let (told, recorded) = (Arc::clone(told), Arc::new(SetOnce::new()));
     let step = Step {
+        is_for_row: false,
         retry: Retry::default(),
         fallback: None,
         span: JobTrace::new(JobId::new(1, 1), None).job(JobId::new(1, 1), 0),

@@ -2,7 +2,7 @@
 
 use anthill_contracts::id::JobId;
 use anthill_contracts::ports::colony::{Answer, PAGE_ROWS_MAX};
-use anthill_contracts::ports::erasure::{Erasure, ErasureRequest};
+use anthill_contracts::ports::erasure::{Erasure, ErasureReport, ErasureRequest};
 use anthill_contracts::ports::fleet::{
     DrainedNode, FleetControl, FleetNode, JoinToken, JoinTokenRequest, RevokedNode, RotatedAuthority,
 };
@@ -117,14 +117,18 @@ impl Upkeep for Operations {
         })
     }
 
-    fn erase(&self, mut request: ErasureRequest) -> Answer<'_, Erasure> {
+    fn erase(&self, request: ErasureRequest) -> Answer<'_, Erasure> {
+        Box::pin(async { Ok(self.erase_with_report(request).await?.erasure) })
+    }
+
+    fn erase_with_report(&self, mut request: ErasureRequest) -> Answer<'_, ErasureReport> {
         Box::pin(async move {
             loop {
-                let erasure: Erasure = self.0.answer(self.0.post("/v1/erasures", &request)?).await?;
-                if erasure.round.is_none() {
-                    return Ok(erasure);
+                let report: ErasureReport = self.0.answer(self.0.post("/v1/erasures", &request)?).await?;
+                if report.erasure.round.is_none() {
+                    return Ok(report);
                 }
-                request.round = erasure.round;
+                request.round = report.erasure.round;
             }
         })
     }

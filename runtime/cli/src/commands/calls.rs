@@ -8,6 +8,7 @@ use crate::commands::{Common, prefix, run};
 use crate::connect::{self, Workplace};
 use crate::console::{Console, Failure};
 use crate::session::Continuation;
+use crate::setting::Setting;
 use crate::view::fields::Fields;
 use crate::view::{self, Audience};
 use crate::{blocking, boot, ledger};
@@ -22,9 +23,17 @@ pub(super) fn list(
     state: Option<CallState>,
     keep: impl Fn(&CallRow) -> bool,
 ) -> Result<Vec<CallView>, Failure> {
-    let setting = common.begin(None)?;
+    list_in(&common.begin(None)?, job, state, keep)
+}
+
+pub(super) fn list_in(
+    setting: &Setting,
+    job: Option<&str>,
+    state: Option<CallState>,
+    keep: impl Fn(&CallRow) -> bool,
+) -> Result<Vec<CallView>, Failure> {
     blocking::block_on(async {
-        let jobs = connect::jobs(&setting).await?;
+        let jobs = connect::jobs(setting).await?;
         let job_id = match job {
             Some(job) => Some(prefix::job(&*jobs, job).await?),
             None => None,

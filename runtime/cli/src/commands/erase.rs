@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
-use anthill_contracts::ports::erasure::{Erasure, ErasureRequest, ErasureSubject};
+use anthill_contracts::ports::erasure::{Erasure, ErasureReport, ErasureRequest, ErasureSubject};
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::store::JobFilter;
 use clap::{Args, ValueEnum};
@@ -49,7 +49,7 @@ pub(super) fn erase(
     console: &mut Console,
 ) -> Result<u8, Failure> {
     let setting = common.begin(None)?;
-    let erasure = blocking::block_on_all_cores(async {
+    let report = blocking::block_on_all_cores(async {
         let request = ErasureRequest {
             what: subject(&setting, arguments).await?,
             confirm: arguments.yes,
@@ -61,21 +61,21 @@ pub(super) fn erase(
             .clone()
             .filter(|_| !matches!(arguments.kind, SubjectKind::Tenant));
         if let Some(colony) = connect::server(&setting, tenant.clone()).await? {
-            return Ok(colony.upkeep.erase(request).await?);
+            return Ok(colony.upkeep.erase_with_report(request).await?);
         }
         let caller = Caller {
             tenant,
             ..Caller::owner()
         };
         let erasing = gc::offline(&setting.config, async |collector| {
-            Box::pin(collector.erase(&caller, &request)).await
+            Box::pin(collector.erase_with_report(&caller, &request)).await
         });
         Ok(erasing.await?)
     })?;
     if matches!(arguments.kind, SubjectKind::User) && arguments.tenant.is_none() {
         // The erasure's result must be shown even if this fails.
         let tenants = blocking::block_on(tenants_with_jobs(&setting, &arguments.name)).unwrap_or_default();
-        if !tenants.is_empty() && (arguments.yes || erasure.jobs == 0 || tenants.len() > 1) {
+        if !tenants.is_empty() && (arguments.yes || report.erasure.jobs == 0 || tenants.len() > 1) {
             let names = Vec::from_iter(tenants).join(", ");
             notices::warning(&format!(
                 "this user has jobs in these tenants: {names}; erase each with `--tenant`"
@@ -83,17 +83,23 @@ pub(super) fn erase(
         }
     }
     if console.is_json() {
-        console.document(&erasure)?;
+        console.document(&report)?;
         return Ok(0);
     }
-    if erasure == Erasure::default() {
+    for node in &report.absent_nodes {
+        console.line(format!("the node `{node}` is absent or not upgraded, and clears its copies when it next starts; if it is retired, wipe its disk and run `anthill node revoke`"))?;
+    }
+    for warning in &report.warnings {
+        notices::warning(warning);
+    }
+    if report.erasure == Erasure::default() && report.recalls == 0 {
         let message = format!(
             "nothing is stored for `{}`: check its spelling and `--tenant`",
             arguments.name
         );
         return Err(UserError::new(&codes::USAGE, message).into());
     }
-    show(&erasure, arguments, console).map(|()| 0)
+    show(&report, arguments, console).map(|()| 0)
 }
 
 async fn tenants_with_jobs(setting: &Setting, user: &str) -> Result<BTreeSet<String>, Failure> {
@@ -138,7 +144,8 @@ async fn subject(setting: &Setting, arguments: &EraseArguments) -> Result<Erasur
     })
 }
 
-fn show(erasure: &Erasure, arguments: &EraseArguments, console: &mut Console) -> Result<(), Failure> {
+fn show(report: &ErasureReport, arguments: &EraseArguments, console: &mut Console) -> Result<(), Failure> {
+    let erasure = &report.erasure;
     let counts = [
         (erasure.jobs, "job"),
         (erasure.conversations, "conversation"),
@@ -146,7 +153,13 @@ fn show(erasure: &Erasure, arguments: &EraseArguments, console: &mut Console) ->
         (erasure.files, "file"),
         (erasure.lessons, "lesson"),
     ];
-    let counts = counts.map(|(count, noun)| words::counted(count, noun)).join(", ");
+    let counts = counts
+        .into_iter()
+        .chain((report.recalls > 0).then_some((report.recalls, "recall")));
+    let counts = counts
+        .map(|(count, noun)| words::counted(count, noun))
+        .collect::<Vec<_>>()
+        .join(", ");
     let place = match (arguments.kind, &arguments.tenant) {
         (SubjectKind::Job | SubjectKind::Tenant, _) => String::new(),
         (_, Some(tenant)) => format!(" in the tenant `{tenant}`"),
@@ -169,6 +182,7 @@ fn show(erasure: &Erasure, arguments: &EraseArguments, console: &mut Console) ->
             console.line(format!("  {job_id}"))?;
         }
     }
+
     for obstacle in &erasure.obstacles {
         console.line(format!("first: {obstacle}"))?;
     }

@@ -80,19 +80,54 @@ fn import(config: &Config, file: &Path, console: &mut Console) -> Result<(), Fai
     let date = day(modified.map_or(now, |since| Timestamp(Millis::from(since).0).min(now)));
     let table = PriceTable::from_litellm(&text, date)
         .map_err(|error| UserError::new(&codes::PRICES_INVALID, format!("{}: {error}", file.display())))?;
+    // An import also replaces a damaged table, which has no prices to compare.
+    let before = boot::models(config, boot::clock())
+        .map(|models| models.prices())
+        .unwrap_or_default();
     prices::store(&config.data.dir, &table)?;
+    let after = boot::models(config, boot::clock())
+        .map(|models| models.prices())
+        .unwrap_or_default();
+    let lowered: Vec<_> = before
+        .iter()
+        .filter_map(|(model, old)| Some((model, lowered_rates(old, after.get(model)?)?)))
+        .collect();
     if console.is_json() {
-        return console.document(&json!({ "models": table.count(), "date": table.date }));
+        let lowered: Vec<_> = lowered.iter().map(|(model, _)| model).collect();
+        return console.document(&json!({ "models": table.count(), "date": table.date, "lowered": lowered }));
     }
     let models = words::counted(table.count() as u64, "model");
     console.line(format!("imported the prices of {models}, dated {}", table.date))?;
     if boot::models(config, boot::clock()).is_ok_and(|models| *models.price_dates().0 > *table.date) {
         console.line("the built-in table is newer, so its models keep their prices")?;
     }
+    if !lowered.is_empty() {
+        console.line("these prices are now lower; if one is out of date, set it under `[models.prices]`:")?;
+    }
+    for (model, [old, new]) in lowered {
+        console.line(format!("  {model}: {}; was {}", rates(new), rates(old)))?;
+    }
     if boot::is_held(&config.data.dir) {
         console.line("run `anthill reload` to apply them to the daemon")?;
     }
     Ok(())
+}
+
+/// Returns the old and the new rates for a length of prompt at which one of them has become lower.
+fn lowered_rates(old: &Price, new: &Price) -> Option<[Rates; 2]> {
+    let lengths = [old.long, new.long]
+        .into_iter()
+        .flatten()
+        .map(|(above, _)| above.saturating_add(1));
+    std::iter::once(0)
+        .chain(lengths)
+        .map(|tokens| [old.at(tokens), new.at(tokens)])
+        .find(|[old, new]| {
+            new.input < old.input
+                || new.output < old.output
+                || new.cache_read < old.cache_read
+                || new.cache_write < old.cache_write
+        })
 }
 
 fn show(config: &Config, model: &ModelName, console: &mut Console) -> Result<(), Failure> {

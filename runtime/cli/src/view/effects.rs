@@ -90,6 +90,8 @@ impl Effects {
         if more > 0 {
             let list = call.command(&format!("approval list --job {job_id}"));
             fields.add("waiting", [format!("{} more: {list}", words::count(more))]);
+            let all = call.command(&format!("approval approve-all --job {job_id} --tool TOOL"));
+            fields.add("", [format!("to answer them together: {all}")]);
         }
         fields
     }

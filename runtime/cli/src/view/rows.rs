@@ -13,6 +13,7 @@ pub struct RowsSummary {
     in_file: u64,
     rows: u64,
     succeeded: u64,
+    incomplete: u64,
     failed: u64,
     /// The rows with an expected value, and those that have it.
     scored: u64,
@@ -32,7 +33,8 @@ impl RowsSummary {
     pub(crate) fn count(&mut self, rows: &[RowResult]) {
         for row in rows {
             self.rows += 1;
-            self.succeeded += u64::from(row.status == TaskStatus::Succeeded);
+            self.succeeded += u64::from(row.status == TaskStatus::Succeeded && !row.is_incomplete());
+            self.incomplete += u64::from(row.is_incomplete());
             self.failed += u64::from(row.status == TaskStatus::Failed);
             self.scored += u64::from(row.correct.is_some());
             self.correct += u64::from(row.correct == Some(true));
@@ -41,7 +43,7 @@ impl RowsSummary {
 
     /// Projects the cost of the rows that have ended, if they are a sample.
     pub(crate) fn project(&mut self, cost: Amount) {
-        let ended = self.succeeded + self.failed;
+        let ended = self.succeeded + self.failed + self.incomplete;
         self.projected = (self.rows < self.in_file && ended > 0).then(|| {
             Amount::from_fn(|dimension| cost.of_models().get(dimension).saturating_mul(self.in_file) / ended)
         });
@@ -50,8 +52,12 @@ impl RowsSummary {
     pub(super) fn outcome(&self) -> String {
         let states = [
             (self.succeeded, "succeeded"),
+            (self.incomplete, "incomplete"),
             (self.failed, "failed"),
-            (self.rows - self.succeeded - self.failed, "not run"),
+            (
+                self.rows - self.succeeded - self.incomplete - self.failed,
+                "not run",
+            ),
         ];
         let states: Vec<_> = states
             .into_iter()

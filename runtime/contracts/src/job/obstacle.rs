@@ -8,7 +8,7 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::id::TenantId;
+use crate::id::{JobId, TenantId};
 use crate::job::budget::Dimension;
 use crate::ports::clock::Timestamp;
 use crate::ports::operations::{Hold, Period};
@@ -48,6 +48,15 @@ pub struct Shortfall {
 impl Obstacle {
     /// The words by which [`Self::Other`] reports draft mode.
     pub const DRAFT_MODE: &str = "is in draft mode";
+
+    /// The words by which [`Self::Other`] reports another run of a keyed table, after its ID.
+    pub const RIVAL_TABLE: &str = "shares this job's writes for the same table";
+
+    /// Returns that run.
+    pub fn rival_table(&self) -> Option<JobId> {
+        let Self::Other(words) = self else { return None };
+        words.split_once(Self::RIVAL_TABLE)?.0.trim().parse().ok()
+    }
 
     /// Whether it stays until a person changes something for this job. A hold is not counted: it is told of as such.
     pub const fn needs_person(&self) -> bool {

@@ -219,7 +219,11 @@ impl RowLayout {
     pub fn cells(&self, row: RowResult) -> Vec<Cell> {
         let correct = self.expected.map(|_| serde_json::Value::from(row.correct).into());
         let end = [
-            Cell::Text(row.status.to_string()),
+            Cell::Text(if row.is_incomplete() {
+                "incomplete".to_owned()
+            } else {
+                row.status.to_string()
+            }),
             serde_json::Value::from(row.error).into(),
         ];
         row.cells
@@ -255,12 +259,19 @@ pub struct RowResult {
     pub output: Vec<Cell>,
     /// The state of its task.
     pub status: TaskStatus,
-    /// The cause of its failure.
+    /// The cause of its failure, or why it is incomplete although its task has succeeded.
     pub error: Option<String>,
     /// Whether it has the expected value; null if it has not ended, or nothing is expected.
     pub correct: Option<bool>,
     /// The job and task that did the work: a child job, or an earlier job if it was reused.
     pub task: Option<(JobId, TaskId)>,
+}
+
+impl RowResult {
+    /// Whether it has an answer, although a part of its work has failed or was not done.
+    pub fn is_incomplete(&self) -> bool {
+        self.status == TaskStatus::Succeeded && self.error.is_some()
+    }
 }
 
 /// The progress of a child job's rows, as its parent records it.

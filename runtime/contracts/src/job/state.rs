@@ -36,6 +36,7 @@ use crate::ports::store::JobStatus;
 
 pub use children::Children;
 pub use claims::Claims;
+pub use delegations::Delegation;
 pub use ledger::{Compensation, EffectLedger, LedgerEntry};
 pub use nodes::{NodeStanding, NodeState};
 pub use questions::{Question, Questions};
@@ -51,6 +52,8 @@ pub use workspace::{APPLYING, TaskCopy, WorkspaceState};
 mod calls;
 mod children;
 mod claims;
+mod delegations;
+mod failures;
 mod ledger;
 mod nodes;
 mod questions;
@@ -180,6 +183,9 @@ pub struct JobState {
     /// The positions of the tasks that have each warning.
     #[serde(default)]
     warned: BTreeMap<TaskWarning, BTreeSet<usize>>,
+    // Without a default, so that an older snapshot is not used and its journal is folded again.
+    delegations: delegations::Delegations,
+    failures: failures::Failures,
 }
 
 /// What a job began with: whatever is drawn by lot for one of its tasks follows from it.
@@ -403,6 +409,8 @@ impl JobState {
             rows: RowsState::default(),
             prompts: PromptVersion::default(),
             warned: BTreeMap::new(),
+            delegations: delegations::Delegations::default(),
+            failures: failures::Failures::default(),
         }
     }
 
@@ -454,6 +462,15 @@ impl JobState {
 
     /// Takes one event in. Answers with the positions of the tasks that it changed.
     pub fn apply(&mut self, event: &JobEvent) -> Vec<usize> {
+        self.apply_to_delegations(event);
+        let changed = self.fold(event);
+        let mut failures = std::mem::take(&mut self.failures);
+        failures.note(self, event, &changed);
+        self.failures = failures;
+        changed
+    }
+
+    fn fold(&mut self, event: &JobEvent) -> Vec<usize> {
         self.calls.begin_event();
         self.apply_to_warnings(event);
         if self.keeps_history {

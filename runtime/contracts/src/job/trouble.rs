@@ -4,6 +4,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::id::TaskId;
+use crate::job::call::CallCounts;
+use crate::job::status::JobStatus;
 
 /// Most characters of the message of a failure.
 const MESSAGE_CHARS_MAX: usize = 300;
@@ -84,4 +86,9 @@ impl Trouble {
         });
         tasks.chain(more).chain(tools).collect()
     }
+}
+
+/// Whether a job's result is clean: it has succeeded, no task or tool call in it has failed, and it has not only drafted a write.
+pub fn is_clean(status: JobStatus, trouble: Option<&Trouble>, effects: CallCounts) -> bool {
+    status == JobStatus::Succeeded && trouble.is_none() && effects.drafted == 0
 }

@@ -82,7 +82,7 @@ pub struct RecallQuery {
     pub task: String,
     /// The category of tasks that share lessons, such as `billing` or `billing/refunds`; defaults to `general`.
     pub kind: Option<ScopePath>,
-    /// Attributes of the task, such as `python` or `customer=acme`.
+    /// Attributes of the task, such as `python` or `customer=acme`. With `user=NAME`, the recall is erased with that end user.
     #[serde(default, deserialize_with = "list")]
     pub tags: Vec<String>,
     /// Maximum total tokens of the lessons; the daemon's `knowledge.tokens_max` applies as well.

@@ -352,7 +352,13 @@ pub trait KnowledgeControl: Send + Sync {
     fn recall(&self, query: RecallQuery) -> Answer<'_, Recalled>;
 
     /// Returns the receipt and the lessons of the model endpoint's response that is recorded under this name, or else new ones.
-    fn recall_after(&self, query: RecallQuery, _response: Digest) -> Answer<'_, Recalled> {
+    /// The receipt is erased with any of these end users.
+    fn recall_for_call(
+        &self,
+        query: RecallQuery,
+        _response: Option<Digest>,
+        _users: Vec<String>,
+    ) -> Answer<'_, Recalled> {
         self.recall(query)
     }
 

@@ -75,3 +75,31 @@ pub struct Erasure {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub round: Option<u64>,
 }
+
+/// The data that was erased, or would be, and the data that is out of reach.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Erasure")]
+#[non_exhaustive]
+pub struct ErasureReport {
+    /// The counts and obstacles.
+    #[serde(flatten)]
+    pub erasure: Erasure,
+    /// Recalls by outside agents and calls of the model endpoint, whose receipts go.
+    #[serde(default)]
+    pub recalls: u64,
+    /// Nodes of the cluster that keep their copies until they next start.
+    #[serde(default)]
+    pub absent_nodes: BTreeSet<String>,
+    /// Data that may belong to the subject but cannot be traced to it, each with a remedy.
+    #[serde(default)]
+    pub warnings: Vec<String>,
+}
+
+impl From<Erasure> for ErasureReport {
+    fn from(erasure: Erasure) -> Self {
+        Self {
+            erasure,
+            ..Self::default()
+        }
+    }
+}

@@ -487,6 +487,11 @@ pub trait RequestTurns: Send + Sync {
     fn are_patient(&self) -> bool {
         false
     }
+
+    /// Whether the request is for a row of a table, whose job can try other rows to tell a bad request from an outage.
+    fn is_for_row(&self) -> bool {
+        false
+    }
 }
 
 /// A turn of a request. It is over when this value is dropped.
@@ -555,6 +560,11 @@ pub struct WorstCase {
 pub trait Models: Send + Sync {
     /// The provider that serves this model.
     fn provider(&self, model: &ModelName) -> Result<Arc<dyn Provider>, ModelError>;
+
+    /// Whether a model is hosted, although an agent has addressed a local server by this host and port.
+    fn would_disclose(&self, _address: &str, _model: &ModelName) -> bool {
+        false
+    }
 
     /// What keeps requests to a model waiting; nothing where they go out at once.
     fn delay(&self, model: &ModelName) -> Option<ModelDelay> {

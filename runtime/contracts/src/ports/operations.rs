@@ -15,7 +15,7 @@ use crate::id::{JobId, TenantId, is_name, is_provider_name};
 use crate::job::budget::{Amount, Limits, Usd};
 use crate::job::level::Level;
 use crate::ports::clock::Timestamp;
-use crate::ports::erasure::{Erasure, ErasureRequest};
+use crate::ports::erasure::{Erasure, ErasureReport, ErasureRequest};
 use crate::ports::identity::Caller;
 
 /// A part of the work, written `KIND:NAME`, such as `tenant:acme` or `tool:fetch`; or `all`, `effects`, `draft` or `triggers`.
@@ -474,6 +474,11 @@ pub trait Upkeep: Send + Sync {
 
     /// Erases data, or reports what that would remove. A result that names a round must be requested again.
     fn erase(&self, request: ErasureRequest) -> BoxFuture<'_, Result<Erasure, UserError>>;
+
+    /// The same, with the data that it cannot reach.
+    fn erase_with_report(&self, request: ErasureRequest) -> BoxFuture<'_, Result<ErasureReport, UserError>> {
+        Box::pin(async { self.erase(request).await.map(ErasureReport::from) })
+    }
 
     /// Activates the newest format in a cluster, and returns its number.
     fn finalize(&self) -> BoxFuture<'_, Result<Finalized, UserError>>;

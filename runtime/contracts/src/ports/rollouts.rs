@@ -120,7 +120,7 @@ impl RolloutState {
 pub struct Tally {
     /// Jobs that have ended.
     pub jobs: u64,
-    /// Those that did not succeed.
+    /// Those without a clean result.
     pub failures: u64,
     /// Those with a call that was denied without an approver.
     pub denials: u64,
@@ -247,7 +247,7 @@ pub struct Rollout {
     pub candidate: String,
     /// Its state.
     pub state: RolloutState,
-    /// Why it ended; empty while it is active.
+    /// Why it ended. While it is active, this is empty unless the candidate's scores are worse.
     pub why: String,
     /// Its stages. The last one is always a share of 100%.
     pub stages: Vec<Stage>,
@@ -316,6 +316,7 @@ impl Rollout {
         let has_success = self.of_candidate.failures < self.of_candidate.jobs;
         let is_worse = !has_success || failed(self.of_candidate) > usual + FAILURES_TOLERANCE;
         is_worse
+            || !self.why.is_empty()
             || self
                 .evidence
                 .iter()
@@ -337,6 +338,11 @@ impl Rollout {
             format!(
                 "waits up to {} for {} jobs of this stage that are still open",
                 self.wait, self.awaited_jobs
+            )
+        } else if self.stage_jobs >= self.stage_jobs_needed && !self.why.is_empty() {
+            format!(
+                "stays in this stage, because {}; wait for more jobs, advance it or abort it",
+                self.why
             )
         } else if self.stage_jobs >= self.stage_jobs_needed && self.is_in_doubt() {
             "stays in this stage, because the candidate looks worse or has too little to be compared with; wait for more jobs, advance it or abort it".to_owned()

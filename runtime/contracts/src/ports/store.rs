@@ -481,6 +481,11 @@ impl DailySpending {
 }
 
 impl JobRow {
+    /// Whether its result is [clean](crate::job::trouble::is_clean).
+    pub fn is_clean(&self) -> bool {
+        crate::job::trouble::is_clean(self.status, self.trouble.as_deref(), self.effects)
+    }
+
     /// Returns its parent, if it is a child job.
     pub fn parent(&self) -> Option<JobId> {
         Some(self.provenance.as_ref()?.parent.as_ref()?.job_id)

@@ -286,6 +286,7 @@ impl Incarnation {
         let rollouts = rollouts(ground, parts, cluster).await?;
         let collector = collector(ground, config, parts, cluster);
         collector.serve();
+        collector.apply_missed_erasures().await?;
         ground.keys.follow(cluster);
         let hashes = ground.reloader.follow(cluster);
         ground
@@ -504,6 +505,7 @@ async fn rollouts(
 /// Returns the service for workers and the model endpoint.
 fn gateway(ground: &Ground, parts: &RuledParts, cluster: &Cluster) -> GatewayService {
     let gateway = GatewayService::new(GatewayParts {
+        control: Arc::clone(&ground.control) as _,
         bundles: ground.bundles.clone(),
         queues: Arc::clone(&parts.shares.workers),
         jobs: parts.jobs.clone(),

@@ -37,6 +37,7 @@ mod outcome;
 mod sending;
 mod tokens;
 mod watching;
+pub(crate) mod writes;
 
 const WAKES: ControlSpace = ControlSpace::ConversationWakes;
 const TICK: Duration = Duration::from_secs(1);
@@ -65,6 +66,11 @@ impl ConversationService {
         cluster: Cluster,
         own: &OwnNode,
     ) -> Arc<Self> {
+        let shared = Arc::clone(&control);
+        own.node.offer_turn_writes(writes::source(
+            Arc::new(move || Ok(Arc::clone(&shared))),
+            Arc::clone(&own.clock),
+        ));
         let (wakes, woken) = mpsc::channel(1024);
         let service = Arc::new(Self {
             texts: live_text::LiveTexts::default(),

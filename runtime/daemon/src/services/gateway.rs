@@ -13,6 +13,7 @@ use anthill_contracts::id::{JobId, ModelName, is_name};
 use anthill_contracts::job::protocol::Question;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::colony::{Answer, BundleControl};
+use anthill_contracts::ports::control::ControlStore;
 use anthill_contracts::ports::gateway::{
     Declared, Gateway, Heartbeat, LeaseRequest, Leased, LostLeases, MessageResponse, PendingReply, PlainCall,
     RoleDeclaration, TaskMessage, WorkerDirectory,
@@ -41,6 +42,7 @@ const SWEEP: Duration = Duration::from_secs(2);
 
 /// What the gateway stands on.
 pub(crate) struct GatewayParts {
+    pub(crate) control: Arc<dyn ControlStore>,
     pub(crate) queues: Arc<WorkerQueues>,
     pub(crate) jobs: JobService,
     pub(crate) bundles: PushedBundles,
@@ -220,6 +222,7 @@ impl Gateway for Desk {
             // A client that leaves between these two steps must not leave a job without its call.
             let starting = async move {
                 let job_id = shared.submit_call(&caller, &call).await?;
+                shared.link_receipt(&caller, &call, job_id).await;
                 let reply = shared.make_call((caller, job_id), Box::new(call.question), deltas);
                 Ok(((job_id, reply), std::future::ready(())))
             };

@@ -21,7 +21,7 @@ use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::control::{
     AuditedControl, ControlChange, ControlRow, ControlSpace, ControlStore,
 };
-use anthill_contracts::ports::erasure::Erasure;
+use anthill_contracts::ports::erasure::ErasureReport;
 use anthill_contracts::ports::files::{FileFilter, FileKind, StoredFile};
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::knowledge::KnowledgeStore;
@@ -47,10 +47,12 @@ use crate::services::{answers, rows};
 use crate::shares::Shares;
 use crate::{boot, words};
 
+mod absent;
 mod candidates;
 mod erasure;
 mod leader;
 mod lessons;
+pub(crate) mod links;
 mod rounds;
 mod selection;
 
@@ -109,7 +111,7 @@ pub struct Collector {
     /// What callers have asked for.
     rounds: Rounds<bool, Collection>,
     /// The same for erasures, by caller and request.
-    erasures: Rounds<String, Erasure>,
+    erasures: Rounds<String, ErasureReport>,
     /// Absent without a daemon.
     pub(crate) conversations: OnceLock<Arc<ConversationService>>,
 }

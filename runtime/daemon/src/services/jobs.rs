@@ -15,6 +15,7 @@ use anthill_actors::metrics::refused_action;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, NodeId, TenantId};
+use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::calls::OpenCalls;
@@ -77,6 +78,7 @@ mod turns;
 mod wall;
 mod watching;
 mod why;
+mod writers;
 
 /// The end of the error for a tenant that has most of a node's slots.
 const RESERVED: &str = "the remaining slots are reserved for other tenants";
@@ -168,10 +170,17 @@ impl Room {
         let rollouts = self.shared.rollouts.get().cloned();
         self.shared.changed.notify_waiters();
         let end = watch.into_end().await;
+        let rivalled = end
+            .detail
+            .contains(Obstacle::RIVAL_TABLE)
+            .then(|| Arc::downgrade(&self.shared));
         // Boxed, so that a running job does not hold their memory.
         Box::pin(self.release(job_id, end)).await;
         if let Some(rollouts) = rollouts {
             Box::pin(rollouts.ended(job_id)).await;
+        }
+        if let Some(shared) = rivalled {
+            Box::pin(writers::resume_after_rival(shared, job_id)).await;
         }
     }
 
@@ -259,6 +268,7 @@ impl JobService {
         if shared.cluster.is_shared() {
             commands::serve(self);
             self.serve_children();
+            self.serve_interrupts();
             shared.publish_card().await?;
             self.tasks.spawn(claims::keep_card(Arc::clone(shared)));
             self.tasks.spawn(claims::stranded::watch(Arc::clone(shared)));

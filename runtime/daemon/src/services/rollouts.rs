@@ -45,7 +45,7 @@ const ATTEMPTS_MAX: usize = 64;
 /// The wait before a withdrawal that failed is tried again.
 const RETRY_WAIT: Duration = Duration::from_secs(5);
 
-type Ended = (JobId, Trial, Tally);
+type Ended = (JobId, Trial, Tally, Option<u64>);
 
 /// The dependencies of the service.
 pub(crate) struct RolloutParts {

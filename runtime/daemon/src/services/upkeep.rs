@@ -10,7 +10,7 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::job::event::EVENT_FORMAT;
 use anthill_contracts::ports::colony::Answer;
 use anthill_contracts::ports::control::AuditedControl;
-use anthill_contracts::ports::erasure::{Erasure, ErasureRequest, ErasureSubject};
+use anthill_contracts::ports::erasure::{Erasure, ErasureReport, ErasureRequest, ErasureSubject};
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::operations::{
     AuditEntry, Collection, CollectionRequest, Finalized, Health, Reloaded, Upkeep,
@@ -190,6 +190,10 @@ impl Upkeep for CallersUpkeep {
     }
 
     fn erase(&self, request: ErasureRequest) -> Answer<'_, Erasure> {
+        Box::pin(async { Ok(self.erase_with_report(request).await?.erasure) })
+    }
+
+    fn erase_with_report(&self, request: ErasureRequest) -> Answer<'_, ErasureReport> {
         Box::pin(async move {
             if matches!(request.what, ErasureSubject::Tenant(_)) {
                 self.demand_all_tenants()?;

@@ -188,3 +188,12 @@ fn a_script_above_the_bound_is_refused_and_the_others_stay() {
     assert!(!open(SCRIPTS_MAX));
     assert!(open(0), "it is open already");
 }
+
+#[test]
+fn a_hosted_model_would_disclose_a_prompt_for_a_local_server() {
+    let discloses = |server| empty().would_disclose(server, &name("openai/gpt"));
+    assert_eq!(
+        ["localhost:8080", "gpu", "api.groq.com", "anthropic", ""].map(discloses),
+        [true, true, false, false, false]
+    );
+}

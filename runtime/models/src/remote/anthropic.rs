@@ -170,6 +170,33 @@ impl Stream {
 
     /// Counts are cumulative; what was read from the cache or written to it is counted apart from the rest.
     fn count(&mut self, usage: &Value, tokens_out: Option<u64>) {
+        // The totals cover only the iterations of the message itself, and not a compaction.
+        let others = usage["iterations"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter(|iteration| {
+                !iteration["type"]
+                    .as_str()
+                    .is_some_and(|kind| kind.ends_with("message"))
+            });
+        let with_others = |own: Option<u64>, name| {
+            others
+                .clone()
+                .filter_map(|other| count(other, name))
+                .chain(own)
+                .reduce(u64::saturating_add)
+        };
+        let tokens_out = tokens_out.and_then(|own| with_others(Some(own), "/output_tokens"));
+        // A later event may list the iterations without repeating the totals.
+        let of_messages = |name| {
+            usage["iterations"]
+                .as_array()?
+                .iter()
+                .filter_map(|iteration| count(iteration, name))
+                .reduce(u64::saturating_add)
+        };
+        let count = |usage, name| with_others(count(usage, name), name).max(of_messages(name));
         let cached = count(usage, "/cache_read_input_tokens");
         let written = count(usage, "/cache_creation_input_tokens");
         let parts = [count(usage, "/input_tokens"), cached, written];

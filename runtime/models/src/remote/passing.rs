@@ -38,6 +38,12 @@ pub(super) fn objection((name, config): (&str, &ProviderConfig), raw: &RawReques
                 "`{feature}` is not supported, because it keeps state at the provider: remove it"
             ));
         }
+        if feature == "advisor" {
+            return Some(
+                "`advisor` is not supported, because it bills the tokens of another model: remove it"
+                    .to_owned(),
+            );
+        }
         if !config.allow.contains_key(feature) {
             return Some(format!(
                 "`{feature:.100}` may change the price or reach outside the model: remove it, or have an operator list it under \

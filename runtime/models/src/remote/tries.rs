@@ -292,6 +292,14 @@ impl<'a> Tries<'a> {
             return None;
         }
         let has_fallback = self.turns.fallback().is_some();
+        // The row itself may cause this status, and would then keep the breaker open for all other requests.
+        if self.turns.is_for_row()
+            && !has_fallback
+            && self.progress.sent > retries_max
+            && failure.outline() == "HTTP 500"
+        {
+            return None;
+        }
         if outage.is_some() {
             return outage.filter(|_| !has_fallback);
         }

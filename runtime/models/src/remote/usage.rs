@@ -6,6 +6,7 @@
 
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::ports::model::{Billing, Counted, ModelReply, ModelRequest, Price, Rates, Usage};
+use anthill_endpoint::survey;
 use serde_json::Value;
 
 use crate::estimate;
@@ -16,6 +17,9 @@ const ABOVE_BOUND_MAX: u64 = 16;
 
 /// Tokens that are believed whatever the bound was.
 const BELIEVED_ALWAYS: u64 = 65_536;
+
+/// Tokens that are added to the bound if hosted features explain a larger count.
+const HIDDEN_TOKENS: u64 = 10_000_000;
 
 /// The counts of one answer, as they come in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -111,6 +115,12 @@ impl Tally {
     pub(crate) fn settle(self, request: &ModelRequest, is_silent: bool) -> (Usage, Counted) {
         let bound_in = estimate::prompt_tokens_max(request);
         let bound_out = u64::from(request.answer_tokens_max);
+        let hidden = if request.raw.as_deref().is_some_and(survey::has_hidden_input) {
+            HIDDEN_TOKENS
+        } else {
+            0
+        };
+        let is_believed = |tokens, bound: u64| is_believed(tokens, bound.saturating_add(hidden));
         let counted_in = self.tokens_in.filter(|tokens| is_believed(*tokens, bound_in));
         let counted_out = self
             .tokens_out
@@ -168,7 +178,15 @@ impl Tally {
             ..rates
         };
         let written_long = self.cache_written_long.unwrap_or(0).min(usage.cache_written);
-        let usd_micro = rates.cost_of(&usage).saturating_add(long.cost(written_long, 0));
+        let raw = request.raw.as_deref();
+        if raw.is_some_and(survey::writes_long_cache) {
+            rates.cache_write = rates.cache_write.saturating_mul(2);
+        }
+        let uncounted = raw.filter(|_| bound_in > 0).map_or(0, survey::extra_prompt_costs);
+        let extra = long
+            .cost(written_long, 0)
+            .saturating_add(rates.cost(bound_in * uncounted, 0));
+        let usd_micro = rates.cost_of(&usage).saturating_add(extra);
         let uncached = rates.cost(usage.tokens_in, usage.tokens_out);
         ModelReply {
             usage,
@@ -184,7 +202,7 @@ impl Tally {
                 at_bound: Amount {
                     tokens_in: bound_in,
                     tokens_out: bound_out,
-                    usd_micro: rates.cost(bound_in, bound_out),
+                    usd_micro: rates.cost(bound_in * (1 + uncounted), bound_out).min(usd_micro),
                     ..Amount::ZERO
                 },
             },

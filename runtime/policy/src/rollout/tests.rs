@@ -326,3 +326,32 @@ fn invalid_requests_are_refused() {
         assert!(stages(&request).is_err(), "{request:?}");
     }
 }
+
+#[test]
+fn a_candidate_with_lower_scores_stays_in_its_stage() {
+    for (score, advances) in [(880, true), (700, false)] {
+        let mut course = course(
+            1,
+            &RolloutRequest {
+                jobs: 10,
+                steps: vec![50],
+                ..RolloutRequest::default()
+            },
+        );
+        for number in 0..60 {
+            let job_id = JobId::new(number, 0);
+            let trial = course.assign(job_id, &TenantId::default()).1.expect("a trial");
+            course.observe_scored(
+                job_id,
+                trial,
+                Tally {
+                    jobs: 1,
+                    ..Tally::default()
+                },
+                Some(if trial.is_candidate { score } else { 900 }),
+            );
+        }
+        assert_eq!(course.is_full(), advances);
+        assert_eq!(course.rollout.standing().contains("70%, against 90%"), !advances);
+    }
+}

@@ -20,7 +20,7 @@ export const checks = new WeakMap<Run, (request: ModelRequest) => void>();
 export function modelRequest(url: unknown, init: RequestInit = {}): ModelRequest | undefined {
   const { body } = init;
   const path = ROUTES.find((route) => String(url).split("?")[0]!.endsWith(route));
-  return path && typeof body === "string" ? { host: /\/\/([\w.-]+)[:\d]*\//.exec(String(url))?.[1] ?? "", path, body, fields: JSON.parse(body), init } : undefined;
+  return path && typeof body === "string" ? { host: URL.canParse(String(url)) ? new URL(String(url)).host : "", path, body, fields: JSON.parse(body), init } : undefined;
 }
 
 /** Makes a request a model call of the run. The client's address and key are not used, and it never sees the worker's. */

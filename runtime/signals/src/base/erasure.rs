@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::id::{JobId, SignalId, TenantId};
-use anthill_contracts::knowledge::signal::{Origin, Signal, Visibility};
+use anthill_contracts::knowledge::signal::{Origin, Receipt, Signal, Visibility};
 use serde::{Deserialize, Serialize};
 
 use super::{KnowledgeBase, Revocation};
@@ -19,19 +19,38 @@ use crate::facts::replica::notes::{self, EVICTION, TASK};
 /// The content of an eviction that is part of an erasure.
 const ERASED: u8 = 2;
 
-/// The work whose lessons are erased. It must meet both conditions.
+/// The work whose lessons are erased. It must meet all conditions.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Teachers {
     /// Only this tenant's.
     pub tenant: Option<TenantId>,
     /// Only these jobs.
     pub jobs: Option<BTreeSet<JobId>>,
+    /// Only what was stored up to this time, in milliseconds.
+    #[serde(default)]
+    pub until: Option<u64>,
 }
 
 /// Erased signals, each with its tenant unless it is erased for all.
 pub type ErasedSignals = BTreeSet<(SignalId, Option<u128>)>;
 
 impl Teachers {
+    /// Whether a receipt belongs to this work.
+    pub fn covers(&self, receipt: &Receipt) -> bool {
+        self.tenant
+            .as_ref()
+            .is_none_or(|tenant| *tenant == receipt.tenant)
+            && self
+                .jobs
+                .as_ref()
+                .is_none_or(|jobs| jobs.contains(&receipt.job_id))
+            && self.reaches(receipt.at.0)
+    }
+
+    fn reaches(&self, time: u64) -> bool {
+        self.until.is_none_or(|until| time <= until)
+    }
+
     fn matcher(&self) -> impl Fn(Origin, Option<JobId>) -> bool {
         let tenant = self.tenant.as_ref().map(Origin::tenant_number);
         move |origin, job| {
@@ -52,6 +71,17 @@ impl KnowledgeBase {
             .signals()
             .flat_map(|signal| replica.claims(signal.id))
             .map(|claim| &**claim)
+    }
+
+    /// Returns the recalls of outside agents that have taught a lesson, by their job IDs, which have no time.
+    pub fn external_teachers(&self, tenant: Option<u128>) -> BTreeSet<JobId> {
+        let claims = self
+            .claims()
+            .filter(|claim| tenant.is_none_or(|tenant| tenant == claim.author.tenant));
+        claims
+            .filter_map(|claim| claim.born_in)
+            .filter(|job_id| *job_id < JobId::new(1, 0))
+            .collect()
     }
 
     /// Returns the jobs of which a lesson or a task is stored.
@@ -80,7 +110,9 @@ impl KnowledgeBase {
             is_teacher(claim.author, claim.born_in)
                 || claim.born_in.is_some() && tasks_of(claim).contains(&true)
         };
-        let own = self.claims().filter(|claim| is_own(claim));
+        let own = self
+            .claims()
+            .filter(|claim| is_own(claim) && teachers.reaches(claim.created.0));
         own.filter(|claim| {
             let mut claims = replica
                 .claims(claim.id)
@@ -154,7 +186,11 @@ impl KnowledgeBase {
 
     fn tasks_of(&self, teachers: &Teachers) -> Vec<(Origin, Other)> {
         let is_teacher = teachers.matcher();
-        let tasks = self.held.replica.others(TASK);
+        let tasks = self
+            .held
+            .replica
+            .others(TASK)
+            .filter(|(_, note)| teachers.reaches(note.at));
         tasks
             .filter(|(origin, note)| notes::task(note).is_some_and(|(job, _)| is_teacher(*origin, Some(job))))
             .map(|(origin, note)| (origin, note.clone()))

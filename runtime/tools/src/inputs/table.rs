@@ -20,6 +20,7 @@ mod separated;
 
 const FILE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 const COLUMNS_MAX: usize = 2000;
+const GROUP_BYTES_MAX: usize = 4096;
 
 type Table = Result<(TableHeader, Batches), UserError>;
 
@@ -241,6 +242,12 @@ fn find_header(
             .get(range.start)
             .zip(rows.get(range.end - 1))
             .ok_or_else(|| invalid("it has no rows"))?;
+        // An upper cell is repeated in the heading of each column below it.
+        if range.len() > 1 && upper.iter().any(|cell| cell.len() > GROUP_BYTES_MAX) {
+            return Err(invalid(format!(
+                "a cell of its header exceeds {GROUP_BYTES_MAX} bytes: shorten it, or set `--header N`"
+            )));
+        }
         let header = TableHeader {
             columns: columns(upper, lower),
             ..TableHeader::default()

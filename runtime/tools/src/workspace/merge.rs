@@ -47,6 +47,10 @@ pub(super) fn file(
     if let Some(conflict) = merge.conflicts().next() {
         return Err(format!(" (line {})", conflict.ours_range().start + 1));
     }
+    if let Some(total) = anthill_text::totals::changed_by_both(&texts[0], [&texts[1], &texts[2]]) {
+        let before = texts[1].lines().take_while(|line| !line.contains(total)).count();
+        return Err(format!(" (line {}, which may be a total)", before + 1));
+    }
     let kind = if own.kind == base.kind {
         newest.kind
     } else {

@@ -159,7 +159,11 @@ fn usage_of(child: &BudgetedJob) -> ChildUsage {
             .skip(if child.table().is_some() { usize::MAX } else { 1 })
             .filter(move |task| fits(task.status))
     };
-    for task in subtasks(|status| status == TaskStatus::Failed) {
+    let failed = child
+        .tasks
+        .iter()
+        .filter(|(task_id, task)| task.status == TaskStatus::Failed && child.parent_of(**task_id).is_some());
+    for (_, task) in failed {
         let failure = Trouble::message(task.detail.as_deref().unwrap_or_default());
         failed_tools.entry(DELEGATE.to_owned()).or_insert((0, failure)).0 += 1;
     }

@@ -59,8 +59,12 @@ impl<B: Bugs> Lead<B> {
             return job.has_batches() && node.part.is_none();
         }
         let task = &job.tasks[&task_id];
-        // A child would not get a person's objections.
-        let is_untouched = || !task.has_begun() && task.objections().next().is_none();
+        // A child would get neither a person's objections nor the writes of earlier attempts.
+        let is_untouched = || {
+            !task.has_begun()
+                && task.objections().next().is_none()
+                && self.abandoned_writes(task_id).next().is_none()
+        };
         job.children.open.contains(&task_id)
             || self.role_of(task_id).is_some_and(|role| role.spec.spread)
                 && (node.kind == NodeKind::Map || node.parent().is_some() && !node.is_relay())

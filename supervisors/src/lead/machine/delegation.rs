@@ -181,8 +181,9 @@ impl<B: Bugs> Lead<B> {
         };
         let task = &job.tasks[&task_id];
         let reason = task.reason.unwrap_or(ReasonCode::Defect);
-        // A restart would renew the node's own budget.
+        // A restart would renew the node's own budget. A deadline covers all restarts.
         let may_restart = !node.is_relay()
+            && task.detail.as_deref() != Some(OVERDUE)
             && reason != ReasonCode::Cancelled
             && node.budget == Limits::default()
             && !forbids_retry(job, task_id);
@@ -271,14 +272,30 @@ impl<B: Bugs> Lead<B> {
         })
     }
 
-    /// Cancels the subtasks whose deadline has passed, unless a write of theirs is in flight or in doubt.
-    pub(super) fn cancel_overdue(&mut self) {
+    /// Fails the subtasks whose deadline has passed, unless a write of theirs is in flight or in doubt.
+    pub(super) fn fail_overdue(&mut self) {
         let job = &self.record.job;
         let overdue =
             timed_waits(job).filter(|wait| wait.until.is_some_and(|until| until <= self.record.now));
         let nodes = overdue.filter_map(|wait| job.node_index(wait.subtask()?));
-        let nodes = nodes.filter(|index| !self.is_writing(*index)).collect();
-        self.cancel_parts(nodes, 0, OVERDUE);
+        for index in nodes.filter(|index| !self.is_writing(*index)).collect::<Vec<_>>() {
+            let job = &self.record.job;
+            let Some(task_id) = job.nodes[index]
+                .tasks
+                .first()
+                .copied()
+                .filter(|task_id| !job.tasks[task_id].status.is_terminal())
+            else {
+                continue;
+            };
+            self.cancel_parts(with_subtasks(job, vec![index]).split_off(1), 0, OVERDUE);
+            self.dismiss(task_id);
+            self.fail(
+                task_id,
+                ReasonCode::BudgetExhausted(Dimension::Wall),
+                OVERDUE.to_owned(),
+            );
+        }
     }
 
     /// Returns the outcome of a subtask that has ended.
@@ -288,8 +305,10 @@ impl<B: Bugs> Lead<B> {
         let task_id = *job.nodes[index].tasks.first()?;
         let task = job.tasks.get(&task_id).filter(|task| task.status.is_terminal())?;
         let below = tasks_of(job, &with_subtasks(job, vec![index]));
-        // The cost of a cancelled child is known only when it has ended.
-        if below.iter().any(|task_id| job.children.open.contains(task_id)) {
+        // The cost of a cancelled child is known only when it has ended, and so is the outcome of a write.
+        if below.iter().any(|below| self.has_open_write(*below))
+            || below.iter().any(|task_id| job.children.open.contains(task_id))
+        {
             return None;
         }
         let spent = below
@@ -313,7 +332,9 @@ impl<B: Bugs> Lead<B> {
                 .filter(|entry| entry.is_in_effect())
                 .count()
             {
-                0 if relayed_writes(job, task_id).next().is_some() => {
+                0 if relayed_writes(job, task_id).next().is_some()
+                    || self.is_writing(index) && !self.roles.is_v1() =>
+                {
                     "; writes may have taken effect".to_owned()
                 }
                 0 => String::new(),
@@ -323,6 +344,7 @@ impl<B: Bugs> Lead<B> {
                 .strip_prefix("; ")
                 .map_or_else(String::new, |facts| format!(" ({facts})"));
             let cause = match task.detail.as_deref() {
+                Some(OVERDUE) if self.roles.is_v1() => "the plan goes on without it: its deadline has passed",
                 Some(detail) if detail.ends_with(OVERDUE) && !self.roles.is_v1() => {
                     "its deadline has passed; without `wait_seconds`, a subtask has none"
                 }

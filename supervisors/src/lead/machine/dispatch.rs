@@ -31,6 +31,7 @@ use anthill_contracts::ports::tool::{EffectClass, OwnTool, ToolCall, ToolOutput}
 use super::ending::LeadState;
 use super::history::equal_to;
 use super::messages::{Cx, LeadStep};
+use super::parts::root_of;
 use super::{Bugs, Lead};
 
 /// Maximum length of a tool's name in the ledger, in characters; a model can make one up.
@@ -86,7 +87,7 @@ impl<B: Bugs> Lead<B> {
         {
             return;
         }
-        if self.is_backing_off(cx, &call) {
+        if self.is_backing_off(cx, &call) || self.awaits_cancel(&call) {
             return;
         }
         let Some(entry) = self.record.job.calls.get(intent.call_id) else {
@@ -138,9 +139,16 @@ impl<B: Bugs> Lead<B> {
                 concerns_job: false,
             }))
         } else if let Some(rival) = self.record.inheritance.rival {
-            let why = format!(
-                "{rival} shares this job's writes, and is open or has a write in doubt: let it end or cancel it, use `anthill effect resolve` for such a write, and resume this job"
-            );
+            let why = if job.table().is_some() {
+                format!(
+                    "{rival} {}: this job continues when that one stops, and has no write in doubt left for `anthill effect resolve`",
+                    Obstacle::RIVAL_TABLE
+                )
+            } else {
+                format!(
+                    "{rival} shares this job's writes, and is open or has a write in doubt: let it end or cancel it, use `anthill effect resolve` for such a write, and resume this job"
+                )
+            };
             Some(AfterStop::Hold(Box::new(Obstacle::Other(why))))
         } else {
             drafted.map(|spec| {
@@ -214,6 +222,7 @@ impl<B: Bugs> Lead<B> {
             call.intent,
             || self.is_served(task_id),
             |own| own.replays.is_some() && self.is_of_run(own),
+            |write| self.is_superseded(task_id, write),
         )?;
         (self.ruling(call).decision != Decision::Deny).then_some(found.entry.call_id)
     }
@@ -331,6 +340,7 @@ impl<B: Bugs> Lead<B> {
                 .record
                 .inheritance
                 .doubt(job, task_id, &call.intent.call.tool)
+                .or_else(|| self.doubt_in_tree(call))
         {
             if ruling.decision == Decision::Allow {
                 ruling = PolicyRuling::without_rule(Decision::Ask, doubt);
@@ -343,7 +353,11 @@ impl<B: Bugs> Lead<B> {
         if ruling.decision != Decision::Deny
             && let Some(at) = self.restore_before(call)
         {
-            let doubt = "the job was restored from a backup, and may have made this write since then";
+            let doubt = if self.record.inheritance.rows.is_empty() {
+                "the job was restored from a backup, and may have made this write since then"
+            } else {
+                "a job over this row was restored from a backup, and may have made this write since then"
+            };
             if ruling.decision == Decision::Allow {
                 ruling = PolicyRuling::without_rule(Decision::Ask, doubt);
             } else {
@@ -373,7 +387,12 @@ impl<B: Bugs> Lead<B> {
                 && entry.state == CallState::Prepared
                 && entry.sent_at < Some(at)
         });
-        ((job.job_id < JobId::new(at.0, 0) || is_marked) && !is_resend).then_some(at)
+        let is_restored_row = self
+            .record
+            .inheritance
+            .rows
+            .was_open_at(root_of(job, call.from.task_id), at);
+        ((job.job_id < JobId::new(at.0, 0) || is_marked || is_restored_row) && !is_resend).then_some(at)
     }
 
     fn terms(&self, call: &Pending<'_>, ruling: &PolicyRuling) -> ApprovalTerms {

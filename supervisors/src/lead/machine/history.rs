@@ -12,8 +12,9 @@ use anthill_bundle::roles::ReadyRole;
 use anthill_contracts::id::{TaskId, ToolCallId};
 use anthill_contracts::job::bundle::{Run, role_of_tool};
 use anthill_contracts::job::call::CallState;
+use anthill_contracts::job::conversation::TurnStep;
 use anthill_contracts::job::plan::{NodeKind, Plan, PlanNode};
-use anthill_contracts::job::spec::Shape;
+use anthill_contracts::job::spec::{JobSpec, Shape};
 use anthill_contracts::job::state::{JobState, LedgerEntry};
 use anthill_contracts::job::step::{Phase, StepKind, StepRecord};
 use anthill_contracts::job::task::TaskStatus;
@@ -24,6 +25,7 @@ use super::assignment::{author_of, receipt_state};
 use super::inheritance::digests_of;
 use super::parts::{calls_below, lineage, root_of};
 use super::{Bugs, Lead};
+use crate::conversation::FORWARDED;
 
 impl<B: Bugs> Lead<B> {
     /// Returns the role of a task's worker.
@@ -87,12 +89,14 @@ impl<B: Bugs> Lead<B> {
     /// undo of an equal one is.
     pub(super) fn inherited_doubt(&self, task_id: TaskId, intent: &CallIntent) -> Option<String> {
         let calls = &self.record.job.calls;
-        if calls.counts().in_doubt == 0 {
+        let of_turns = self.record.inheritance.turns.in_doubt();
+        if calls.counts().in_doubt == 0 && of_turns.is_empty() {
             return None;
         }
         let equal = self
             .replaced_calls(task_id)
             .chain(calls_beside(&self.record.job, task_id))
+            .chain(of_turns)
             .filter(|entry| equal_to(intent)(entry));
         let recorded = self.equal_write(task_id, intent).into_iter();
         let undos = recorded.flat_map(|of| {
@@ -137,12 +141,19 @@ impl<B: Bugs> Lead<B> {
         } else {
             self.run_start(task_id)
         };
-        let done = self.earlier_writes(task_id, start).map(|entry| DoneWrite {
+        let mut done: Vec<_> = self.earlier_writes(task_id, start).collect();
+        let own = done.len();
+        done.extend(self.abandoned_writes(task_id));
+        if done.len() > own {
+            done.sort_by_key(|entry| self.record.job.calls.position(entry.call_id));
+        }
+        let done = done.into_iter().map(|entry| DoneWrite {
             tool: entry.tool.clone(),
             arguments: entry.arguments,
             result: entry.result,
+            is_step: false,
         });
-        done.collect()
+        done.chain(self.abandoned_relayed_writes(task_id)).collect()
     }
 
     /// Returns the writes that a task's restarted program has to ask for again.
@@ -227,7 +238,7 @@ impl<B: Bugs> Lead<B> {
             return true;
         };
         // A model has written the instructions of a subtask, and the statements that a speaker or a judge reads.
-        if spec.shape == Shape::Model || node.part.is_some() {
+        if spec.shape == Shape::Model || node.part.is_some() || is_untrusted_turn(spec) {
             return true;
         }
         if node.kind == NodeKind::Tool {
@@ -245,12 +256,14 @@ impl<B: Bugs> Lead<B> {
         !spec.inputs.is_empty()
             || spec.rows.is_some()
             || steps.any(|step| matches!(&step.kind, StepKind::Tool { tool, .. } if !is_pure(tool)))
+            || spec.conversation.is_some() && task.steps.iter().any(is_steered)
             || deps.any(|dep| carries_output(plan, dep))
             || receipt.is_some_and(|receipt| receipt.exposures.iter().any(|exposure| exposure.kept))
             || matches!(role, Some(Run::Program(program)) if !program.may.network.is_off() || !program.may.read.is_empty())
             || matches!(role, Some(Run::Worker(_)))
             || self
                 .earlier_writes(task_id, self.run_start(task_id))
+                .chain(self.abandoned_writes(task_id))
                 .next()
                 .is_some()
     }
@@ -297,6 +310,21 @@ fn is_answer(step: &StepRecord, next: &StepRecord) -> bool {
                 && matches!(next.kind, StepKind::Model { .. })
         }
     }
+}
+
+/// Whether a turn's prompt has more than its submitter's own message. Any earlier turn may have read or repeated a stranger's text.
+fn is_untrusted_turn(spec: &JobSpec) -> bool {
+    spec.conversation.as_ref().is_some_and(|context| {
+        let has_past =
+            !(context.history.is_empty() && context.summary.is_empty() && context.notes.is_empty());
+        has_past || context.user.is_some() || spec.goal.starts_with(FORWARDED)
+    })
+}
+
+fn is_steered(step: &StepRecord) -> bool {
+    step.details
+        .as_ref()
+        .is_some_and(|details| matches!(details.turn, Some(TurnStep::Steered(_))))
 }
 
 fn is_approved_write(entry: &LedgerEntry) -> bool {

@@ -17,12 +17,14 @@ use anthill_contracts::job::state::{JobState, LedgerEntry, Question};
 use anthill_contracts::job::status::JobStatus;
 use anthill_contracts::job::step::StepKind;
 use anthill_contracts::job::wait::ARTIFACT_CHANGES;
+use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::tool::{OwnTool, Repeats};
 use serde_json::Value;
 
 use super::objections::Objections;
-use super::parts::root_of;
+use super::parts::{is_unsettled, root_of};
 use super::row_history::RowHistory;
+use super::turn_history::{TurnHistory, TurnWrites};
 
 /// Empty for a job that neither is nor has a fork. Tasks have the ids that they have in this job.
 #[derive(Debug, Default)]
@@ -43,6 +45,10 @@ pub struct Inheritance {
     pub(super) tasks: BTreeMap<TaskId, TaskId>,
     /// The writes of other jobs for the rows of a table.
     pub(super) rows: RowHistory,
+    /// The writes of a conversation's other turns.
+    pub(super) turns: TurnHistory,
+    /// The calls that have answered those of the parent.
+    replayed: BTreeSet<ToolCallId>,
 }
 
 /// A call of another job that has an outcome.
@@ -99,13 +105,14 @@ impl Inheritance {
         }
         for entry in parent.calls.entries() {
             let output = outputs.get(&entry.call_id).copied();
+            inheritance.replayed.extend(entry.replays);
             let original = entry.replays.and_then(|of| parent.calls.get(of));
             let is_in_effect = original.unwrap_or(entry).is_in_effect();
             // A draft also replays calls without effect. The policy is evaluated again, and a live fork needs new approvals.
             let is_settled =
                 output.is_some() && (entry.state != CallState::Denied || entry.settled_by.is_some());
             if is_in_effect || is_draft && is_settled && (entry.effect.writes() || entry.approval.is_some()) {
-                inheritance.add(parent, entry, tasks, output);
+                inheritance.add(parent.job_id, entry, tasks, output);
             }
         }
         if !is_draft {
@@ -119,7 +126,7 @@ impl Inheritance {
     /// Adds the writes of a live fork. `tasks` maps its tasks to this job's.
     pub fn add_fork(&mut self, fork: &JobState, tasks: &BTreeMap<TaskId, TaskId>) {
         for entry in fork.calls.in_effect() {
-            self.add(fork, entry, tasks, None);
+            self.add(fork.job_id, entry, tasks, None);
         }
         self.note_rival(fork);
     }
@@ -156,7 +163,7 @@ impl Inheritance {
 
     fn add(
         &mut self,
-        job: &JobState,
+        job_id: JobId,
         entry: &LedgerEntry,
         tasks: &BTreeMap<TaskId, TaskId>,
         output: Option<Digest>,
@@ -168,7 +175,7 @@ impl Inheritance {
         }
         self.calls.push(InheritedCall {
             entry: entry.clone(),
-            job_id: job.job_id,
+            job_id,
             task_id: tasks.get(&entry.task_id).copied(),
             output,
         });
@@ -187,6 +194,7 @@ impl Inheritance {
         intent: &CallIntent,
         is_served: impl Fn() -> bool,
         is_of_run: impl Fn(&LedgerEntry) -> bool,
+        is_superseded: impl Fn(&LedgerEntry) -> bool,
     ) -> Option<&InheritedCall> {
         if self.calls.is_empty() {
             return None;
@@ -196,19 +204,26 @@ impl Inheritance {
         let equal = digests_of(&intent.call.args)
             .into_iter()
             .flat_map(|digest| self.with_digest(digest));
-        let open =
-            equal.filter(|call| call.entry.tool == intent.call.tool && !used.contains(&call.entry.call_id));
+        let open = equal.filter(|call| {
+            call.entry.tool == intent.call.tool
+                && !used.contains(&call.entry.call_id)
+                && !is_unsettled(&call.entry)
+        });
         let open = open.filter(|call| {
             self.rows.is_empty() || self.rows.is_latest(root_of(job, task_id), call.entry.call_id)
         });
         // A call that the parent had answered from its own record is no second write.
         let open =
             open.filter(|call| call.entry.replays.is_none_or(|of| self.get(of).is_none()) || is_served());
+        let open = open.filter(|call| call.task_id == Some(task_id) || !is_superseded(&call.entry));
         open.min_by_key(|call| (call.task_id != Some(task_id), self.positions[&call.entry.call_id]))
     }
 
     /// Returns the reason why a new write may repeat an inherited one with other arguments.
     pub(super) fn doubt(&self, job: &JobState, task_id: TaskId, tool: &str) -> Option<&'static str> {
+        if let Some(doubt) = self.turns.doubt(job, tool) {
+            return Some(doubt);
+        }
         if !self.depends_on_order {
             return self.rows.doubt(job, root_of(job, task_id), tool);
         }
@@ -220,14 +235,46 @@ impl Inheritance {
     }
 
     /// Adds the writes of another job over the same rows. `own` has this job's task for each key of the column `key`.
-    pub fn add_rows(&mut self, other: &JobState, key: &str, own: &BTreeMap<&str, TaskId>) {
-        let is_unsettled =
-            |entry: &LedgerEntry| matches!(entry.state, CallState::Prepared | CallState::InDoubt);
+    pub fn add_rows(
+        &mut self,
+        other: &JobState,
+        updated_at: Timestamp,
+        key: &str,
+        own: &BTreeMap<&str, TaskId>,
+    ) {
+        self.rows.add_run(other, updated_at, key, own);
         if other.status == JobStatus::Running || other.calls.entries().iter().any(is_unsettled) {
             self.rival = Some(other.job_id);
         }
         for (task_id, entry) in self.rows.add(other, key, own) {
-            self.add(other, entry, &BTreeMap::from([(entry.task_id, task_id)]), None);
+            self.add(
+                other.job_id,
+                entry,
+                &BTreeMap::from([(entry.task_id, task_id)]),
+                None,
+            );
+        }
+    }
+
+    /// Adds the writes that another turn of a job's conversation shares with it.
+    pub(crate) fn add_turn(&mut self, job: &JobState, turn: &TurnWrites) {
+        for entry in &turn.writes {
+            // A turn that is redone or forked later replays what it did at first.
+            let was_replayed = self.replayed.contains(&entry.call_id)
+                || job
+                    .calls
+                    .entries()
+                    .iter()
+                    .any(|own| own.replays == Some(entry.call_id));
+            if self.get(entry.call_id).is_none() && self.turns.add(entry, turn.is_interrupted || was_replayed)
+            {
+                self.add(
+                    turn.job_id,
+                    entry,
+                    &BTreeMap::from([(entry.task_id, entry.task_id)]),
+                    None,
+                );
+            }
         }
     }
 

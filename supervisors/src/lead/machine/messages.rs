@@ -68,6 +68,8 @@ pub enum JobRequest {
     Relayed(Vec<RelayedAnswer>),
     /// Has a child job finish its model calls and pause.
     PauseWithParent,
+    /// Start no more writes, and cancel the job if one that is in flight ends.
+    Interrupt,
     /// Undo the writes of a job that has ended.
     Compensate {
         /// The caller.

@@ -3,6 +3,7 @@
 use anthill_actors::worker::{Peers, Statement, standing_of};
 use anthill_bundle::roles::Roles;
 use anthill_contracts::id::{ModelName, TaskId};
+use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::plan::PlanNode;
 use anthill_contracts::job::shape::Part;
 use anthill_contracts::job::state::{JobState, LedgerEntry, TaskState};
@@ -143,4 +144,8 @@ pub(super) fn peers(job: &JobState, roles: &Roles, node: &PlanNode) -> Peers {
         statements: statements.collect(),
         personas: (owner.speakers().map(str::to_owned).collect(), rounds),
     }
+}
+
+pub(super) const fn is_unsettled(entry: &LedgerEntry) -> bool {
+    matches!(entry.state, CallState::Prepared | CallState::InDoubt)
 }

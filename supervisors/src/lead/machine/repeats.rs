@@ -19,7 +19,7 @@ use super::dispatch::{Pending, order_for};
 use super::history::{calls_beside, equal_to, has_outcome};
 use super::inheritance::InheritedCall;
 use super::messages::Cx;
-use super::parts::{calls_below, lineage, root_of};
+use super::parts::{calls_below, is_unsettled, lineage, root_of};
 use super::phases::TaskPhase;
 use super::relays::callers;
 use super::{Bugs, Lead};
@@ -52,7 +52,8 @@ impl<B: Bugs> Lead<B> {
                 || self.writes_after(task_id, Some(last.call_id)).iter().any(is_own);
             return (!is_outdated).then_some(last.call_id);
         }
-        let beside = calls_beside(job, task_id).filter(|entry| has_outcome(entry));
+        let beside = calls_beside(job, task_id)
+            .filter(|entry| has_outcome(entry) && is_equal(entry) && !self.is_superseded(task_id, entry));
         let own = job.calls.of_task(task_id);
         let orphans = own.filter(|entry| has_outcome(entry) && self.is_orphan(entry, intent));
         let mut recorded = self
@@ -292,10 +293,6 @@ impl<B: Bugs> Lead<B> {
         later.dedup_by_key(|entry| entry.call_id);
         later
     }
-}
-
-const fn is_unsettled(entry: &LedgerEntry) -> bool {
-    matches!(entry.state, CallState::Prepared | CallState::InDoubt)
 }
 
 /// Whether a value has a number beyond 64 bits, which parsing has rounded.

@@ -43,7 +43,10 @@ impl<B: Bugs> Lead<B> {
             AgentEvent::Lowered(step_id, amount) => self.record.lower(from.task_id, step_id, amount),
             AgentEvent::Claims(step_id, name) => self.record.claim(from, step_id, name),
             AgentEvent::Calls(intent) => self.on_call(cx, from, &intent),
-            AgentEvent::Called(outcome) => self.on_called(cx, from, outcome),
+            AgentEvent::Called(outcome) => {
+                self.on_called(cx, from, outcome);
+                self.cancel_if_interrupted();
+            }
             AgentEvent::Warned(warning) => self.record.emit(JobEvent::TaskWarned {
                 task_id: from.task_id,
                 warning,
@@ -259,7 +262,7 @@ impl<B: Bugs> Lead<B> {
             starts_agents: self.state == LeadState::Working,
             planted: self.bugs.planted(),
         };
-        if stalls.begin_anew(from, &failure) {
+        if stalls.begin_anew(from, &failure) || self.isolates_row(from.task_id, &failure) {
             return;
         }
         if !failure.concerns_job && (self.has_open_write(from.task_id) || !self.handles_failure(from.task_id))
@@ -279,7 +282,7 @@ impl<B: Bugs> Lead<B> {
         self.fail(from.task_id, reason, detail);
     }
 
-    fn has_open_write(&self, task_id: TaskId) -> bool {
+    pub(super) fn has_open_write(&self, task_id: TaskId) -> bool {
         let mut calls = self.record.job.calls.of_task(task_id);
         calls.any(|entry| entry.state == CallState::Prepared)
     }

@@ -21,6 +21,8 @@ pub(super) struct RowHistory {
     reused_from: BTreeMap<TaskId, BTreeSet<JobId>>,
     undone: BTreeSet<ToolCallId>,
     has_other_key: bool,
+    /// Each job with the time of its end if it has one, and its rows unless those are unknown.
+    runs: Vec<(JobId, Option<Timestamp>, Option<BTreeSet<TaskId>>)>,
 }
 
 /// A write that a job has made, or has had answered from the record.
@@ -87,6 +89,36 @@ impl RowHistory {
             .in_effect()
             .filter_map(|entry| Some((row_of(entry.task_id)?, entry)))
             .collect()
+    }
+
+    /// Notes which rows a job had, and until when.
+    pub(super) fn add_run(
+        &mut self,
+        other: &JobState,
+        updated_at: Timestamp,
+        key: &str,
+        own: &BTreeMap<&str, TaskId>,
+    ) {
+        let is_known = other.table().and_then(|table| table.layout.key_name()) == Some(key)
+            && other.nodes.first().is_some_and(|node| node.expanded);
+        let rows = other
+            .tasks
+            .values()
+            .filter_map(|task| own.get(task.item.as_ref()?.label.as_str()).copied());
+        self.runs.push((
+            other.job_id,
+            other.status.is_terminal().then_some(updated_at),
+            is_known.then(|| rows.collect()),
+        ));
+    }
+
+    /// Whether a job over a row was open at the time of a restore, which may have lost its writes.
+    pub(super) fn was_open_at(&self, row: TaskId, at: Timestamp) -> bool {
+        self.runs.iter().any(|(job_id, end, rows)| {
+            *job_id < JobId::new(at.0, 0)
+                && end.is_none_or(|end| end >= at)
+                && rows.as_ref().is_none_or(|rows| rows.contains(&row))
+        })
     }
 
     fn of(&self, row: TaskId) -> impl Iterator<Item = &RowWrite> {

@@ -1,19 +1,28 @@
 //! The lead of a table's rows: retries, the early pause, reuse and the end of a run.
 
+use std::collections::BTreeSet;
+
 use anthill_contracts::digest::Blob;
+use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::id::{ModelName, TaskId};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::state::TaskState;
 use anthill_contracts::job::step::StepKind;
+
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::ports::store::Memo;
 use serde_json::json;
 
 use super::batches::failures_max;
-use super::ending::Pause;
+use super::ending::{LeadState, Pause};
 use super::messages::Cx;
-use super::parts::{calls_below, nodes_where, root_of, tasks_of};
+use super::parts::{calls_below, root_of};
+use super::phases::TaskPhase;
 use super::{Bugs, Lead};
+use crate::lead::budgeted_job::is_outage;
+
+/// Most rows in a row that fail at their provider before that counts as an outage.
+const DEFERRED_MAX: usize = 16;
 
 impl<B: Bugs> Lead<B> {
     /// Whether the rows of its table are being loaded.
@@ -88,22 +97,76 @@ impl<B: Bugs> Lead<B> {
         rows.is_none_or(|rows| !rows.fresh && self.record.inheritance.rows.is_current(task_id, memo.job_id))
     }
 
-    /// Whether a row's answer follows a failed tool call, also of a subtask, so that the next run should try again.
-    pub(super) fn is_doubtful_row(&self, task_id: TaskId) -> bool {
+    /// Whether later jobs may take a task's result. A row is also run again after a failed call of a built-in tool.
+    pub(super) fn is_reusable(&self, task_id: TaskId) -> bool {
         let job = &self.record.job;
-        job.table().is_some() && {
-            let below = nodes_where(job, |node| {
-                node.parent()
-                    .is_some_and(|parent| root_of(job, parent) == task_id)
-            });
-            let tasks = tasks_of(job, &below)
-                .into_iter()
-                .chain([task_id])
-                .filter_map(|task_id| job.tasks.get(&task_id));
-            tasks
-                .flat_map(TaskState::own_steps)
-                .any(|step| matches!(step.kind, StepKind::Tool { ok: false, .. }))
+        let mut steps = job
+            .table()
+            .into_iter()
+            .flat_map(|_| job.tasks[&task_id].own_steps());
+        job.flaw_of(task_id).is_none()
+            && !steps.any(|step| matches!(step.kind, StepKind::Tool { ok: false, .. }))
+    }
+
+    /// Handles a row whose requests keep failing. Returns false if the provider may be down, so that the job has to pause.
+    ///
+    /// The row goes to the end of the queue, and fails if the provider has answered other rows by its next failure.
+    pub(super) fn isolates_row(&mut self, task_id: TaskId, failure: &AgentFailure) -> bool {
+        let job = &self.record.job;
+        let is_row = job.table().is_some()
+            && self.state == LeadState::Working
+            && is_outage(failure.reason, &failure.detail);
+        let Some(rows) = job.nodes.first().filter(|_| is_row) else {
+            return false;
+        };
+        let answered = rows.succeeded - rows.reused;
+        let before = self.unanswered_rows.insert(task_id, answered);
+        let mut open = rows
+            .tasks
+            .iter()
+            .filter(|row| !job.tasks[*row].status.is_terminal());
+        let suspects: BTreeSet<_> = self
+            .unanswered_rows
+            .keys()
+            .map(|task_id| root_of(job, *task_id))
+            .collect();
+        let has_other_work = open.any(|row| !suspects.contains(row));
+        // Without other work, the evidence is a later row's success, or more failures than a short outage explains. A batch must not block
+        // the batches after it in any case.
+        let root = root_of(job, task_id);
+        let mut later = rows.tasks.iter().skip_while(|row| **row != root);
+        let is_overtaken = later
+            .any(|row| job.tasks[row].status == TaskStatus::Succeeded && job.tasks[row].reused.is_none());
+        let attempt = job.tasks[&task_id].attempt as usize;
+        let left = rows.tasks.len() - rows.succeeded - rows.failed;
+        let is_persistent = rows.succeeded > 0 && attempt > 2 * left;
+        let is_left_over = !has_other_work && (job.job_id.is_child() || is_overtaken || is_persistent)
+            || is_overtaken && 2 * attempt > DEFERRED_MAX;
+        if is_left_over || before.is_some_and(|before| before < answered) {
+            self.fail(
+                task_id,
+                failure.reason,
+                format!("the provider keeps failing on this row: {}", failure.detail),
+            );
+            return true;
         }
+        // Each resume gets past more bad rows in a row.
+        let in_a_row = self
+            .unanswered_rows
+            .values()
+            .filter(|since| **since == answered)
+            .count();
+        let is_worth_it = if has_other_work {
+            in_a_row <= DEFERRED_MAX.min(2 * attempt)
+        } else {
+            left > 1 && answered > 0
+        };
+        let is_deferred = before.is_none() && is_worth_it;
+        if is_deferred {
+            self.record.release_all(task_id);
+            self.phases.enter(task_id, TaskPhase::Queued);
+        }
+        is_deferred
     }
 
     /// Ends a run in which all rows have ended. Its output has only their numbers.

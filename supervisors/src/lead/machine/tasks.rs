@@ -151,8 +151,8 @@ impl<B: Bugs> Lead<B> {
         self.record.release_all(task_id);
         let memo = self.looked_up.get_mut(&task_id).and_then(Option::take);
         // Other jobs would take it for work that had all that it needs.
-        let memo = memo
-            .filter(|_| !self.record.had_less(task_id) && !self.is_draft() && !self.is_doubtful_row(task_id));
+        let memo =
+            memo.filter(|_| !self.record.had_less(task_id) && !self.is_draft() && self.is_reusable(task_id));
         self.record.propose(task_id, None);
         self.record.emit(JobEvent::TaskSucceeded {
             task_id,

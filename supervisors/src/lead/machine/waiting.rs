@@ -318,7 +318,7 @@ impl<B: Bugs> Lead<B> {
         {
             let version = self.record.job.plan_version;
             self.cancel_orphans();
-            self.cancel_overdue();
+            self.fail_overdue();
             self.end_waits();
             if self.record.job.plan_version != version {
                 self.advance_nodes();

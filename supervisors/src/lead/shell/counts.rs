@@ -15,6 +15,7 @@ use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::{JobState, TaskState};
 use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::job::trouble::is_clean;
 use anthill_contracts::labels;
 use anthill_contracts::ports::tool::ToolSpec;
 
@@ -46,6 +47,13 @@ pub(super) fn count(job: &JobState, events: &[JobEvent]) {
     for event in events {
         count_call(job, event);
         count_subtask(job, event);
+        if matches!(event, JobEvent::JobSucceeded { .. })
+            && !job.job_id.is_child()
+            && !job.job_id.is_shadow()
+            && !is_clean(job.status, job.trouble().as_deref(), job.calls.counts())
+        {
+            metrics::unclean_job(&spec.tenant);
+        }
     }
     count_spending(&spec.tenant, events);
     let results = superseded(job, events);

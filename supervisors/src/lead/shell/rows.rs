@@ -138,7 +138,7 @@ async fn writes_of_others(
             if row.name == spec.name && row.job_id != job_id && !row.draft && !row.job_id.is_child() {
                 let other = fold(store, row.job_id).await?;
                 if other.table().is_some_and(|table| table.layout.key.is_some()) {
-                    inheritance.add_rows(&other, key, &tasks);
+                    inheritance.add_rows(&other, row.updated_at, key, &tasks);
                 }
             }
         }

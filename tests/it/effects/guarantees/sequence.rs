@@ -35,7 +35,7 @@ const BUDGET_RESPONSES: u64 = 7;
 /// The longest wait for jobs to end, or for a notice.
 const PATIENCE: Duration = Duration::from_secs(40);
 
-enum Nodes {
+pub(super) enum Nodes {
     Single(Box<[Served; 1]>),
     Cluster(Cluster),
 }
@@ -65,7 +65,7 @@ fn order_of(job: &Value) -> u64 {
         .expect("an order")
 }
 
-fn is_open(job: &Value) -> bool {
+pub(super) fn is_open(job: &Value) -> bool {
     ["running", "paused"].contains(&text(&job["status"]))
 }
 

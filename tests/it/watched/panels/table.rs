@@ -213,7 +213,8 @@ fn jobs() -> Vec<Panel> {
             .moves()
             .hourly(&["tenant"], "anthill_supervisors_planned_pauses_total{tenant}")
             .named("paused as planned")
-            .moves(),
+            .moves()
+.hourly(&["tenant"], "anthill_supervisors_unclean_jobs_total{tenant}").named("succeeded, not clean"),
         Panel::lines("Success rate", Share)
             .about("Share of the last hour's runs that succeeded. Failed, partial and stuck jobs count against it.")
             .bad_below(0.9)

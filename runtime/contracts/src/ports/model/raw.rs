@@ -57,7 +57,7 @@ pub struct Delivery {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub own_model: Option<Result<ModelName, String>>,
     /// The name or the host of the provider that the worker's agent has addressed.
-    #[serde(skip)]
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub addressee: String,
 }
 

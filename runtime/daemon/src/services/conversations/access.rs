@@ -109,7 +109,11 @@ impl Conversations for Access {
                 }
                 for address in addresses.into_iter().take(rows_max - rows.len()) {
                     after = Some(address.key.clone());
-                    rows.extend(logs.open(address).await?.state.row());
+                    rows.extend(
+                        logs.open_readable(&address)
+                            .await?
+                            .and_then(|log| log.state.row()),
+                    );
                 }
             }
             Ok(rows)
@@ -178,9 +182,12 @@ impl Conversations for Access {
     fn delete(&self, key: String) -> Answer<'_, ()> {
         Box::pin(async move {
             let logs = &self.service.logs;
-            let mut log = logs.open(self.address(&key).await?).await?;
+            let address = self.address(&key).await?;
             self.audit("conversation delete", &ErasureSubject::Conversation(key))
                 .await?;
+            let Some(mut log) = logs.open_readable(&address).await? else {
+                return Ok(logs.purge(&address).await?);
+            };
             self.service.revisit(&log.address).await?;
             while !log.state.is_deleted {
                 log.append(ConversationEvent::Deleted, Attachment::None).await?;

@@ -33,6 +33,9 @@ static NO_ROOM: [&codes::Code; 4] = [
     &codes::TENANT_LIMIT,
 ];
 
+/// How long a stopped turn waits for its writes in flight.
+const WRITE_WAIT_MAX: Duration = Duration::from_mins(2);
+
 /// What a turn needs next.
 #[expect(clippy::large_enum_variant, reason = "it is matched at once and never stored")]
 enum Step {
@@ -66,6 +69,7 @@ impl ConversationService {
         let mut log = self.logs.open(address.clone()).await?;
         let mut followed = None;
         let mut new_job = None;
+        let mut stopped = None;
         loop {
             let changed = self.logs.changes(address).notified();
             log.refresh().await?;
@@ -100,6 +104,11 @@ impl ConversationService {
                 Some(job_id) if new_job.take() == Some(job_id) && turn.stop.is_none() => {
                     Step::Follow(job_id, 0)
                 }
+                Some(job_id)
+                    if !log.state.is_deleted && self.awaits_write(&turn, job_id, &mut stopped).await? =>
+                {
+                    Step::Sleep(TICK / 10)
+                }
                 Some(job_id) => self.inspect(address, &turn, job_id).await?,
                 None => self.submit(address, &turn).await?,
             };
@@ -131,6 +140,22 @@ impl ConversationService {
                 }
             }
         }
+    }
+
+    /// Whether a stopped turn has a write in flight, which a cancel would put in doubt. `stopped` keeps the start of that wait.
+    async fn awaits_write(
+        &self,
+        turn: &Turn,
+        job_id: JobId,
+        stopped: &mut Option<(JobId, Duration)>,
+    ) -> Result<bool, UserError> {
+        if turn.stop.is_none() {
+            return Ok(false);
+        }
+        let now = self.logs.clock.mono();
+        stopped.take_if(|(earlier, _)| *earlier != job_id);
+        let (_, since) = *stopped.get_or_insert((job_id, now));
+        Ok(now < since + WRITE_WAIT_MAX && self.jobs.interrupt(job_id).await?)
     }
 
     async fn record(
@@ -237,6 +262,7 @@ impl ConversationService {
         };
         let row = job.row;
         if row.status.is_terminal() {
+            self.store_writes(address, turn, &row).await?;
             let (event, attachment) = self.conclude(address, turn, row).await?;
             return Ok(Step::Append(event, attachment));
         }

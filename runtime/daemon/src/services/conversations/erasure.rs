@@ -24,6 +24,7 @@ pub(crate) struct StoredConversations {
     addresses: Vec<Address>,
     /// The number of notes on the subject's end users.
     pub(crate) notes: u64,
+    pub(crate) warnings: Vec<String>,
 }
 
 impl StoredConversations {
@@ -39,6 +40,7 @@ impl StoredConversations {
             subject: subject.clone(),
             addresses: Vec::new(),
             notes: 0,
+            warnings: Vec::new(),
         };
         if let ErasureSubject::Conversation(key) = subject {
             found.addresses.extend(found.logs.head(tenant, key).await?.1);
@@ -54,7 +56,15 @@ impl StoredConversations {
             let Some(last) = page.last() else { return Ok(found) };
             after = Some(last.key.clone());
             for address in page {
-                let settings = found.logs.open(address.clone()).await?.state.settings;
+                let settings = found
+                    .logs
+                    .open_readable(&address)
+                    .await?
+                    .map(|log| log.state.settings);
+                if settings.is_none() && !found.covers(None) {
+                    found.warnings.push(format!("the conversation `{}` cannot be read, so its end user is unknown: run `anthill erase conversation` on it", address.key));
+                }
+                let settings = settings.flatten();
                 let users = settings
                     .as_ref()
                     .map(|settings| [settings.user.as_ref(), settings.job.user.as_ref()]);

@@ -1,7 +1,7 @@
 //! The stored form of conversations.
 //!
 //! A head leads from a hashed key to an ID. It is emptied and never removed, so that no version or ID is used twice. Below the ID
-//! are the entries (`e/`), message IDs (`m/`), the parts of large values (`p/`) and a snapshot (`s`).
+//! are the entries (`e/`), message IDs (`m/`), the parts of large values (`p/`), shared writes (`w/`) and a snapshot (`s`).
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -182,6 +182,17 @@ impl Logs {
         Ok(log)
     }
 
+    /// Opens a conversation unless it is damaged, which must not block work on the others.
+    pub(super) async fn open_readable(&self, address: &Address) -> Result<Option<Log<'_>>, StoreError> {
+        match self.open(address.clone()).await {
+            Err(error @ StoreError::Corrupt { .. }) => {
+                tracing::warn!(tenant = %address.tenant, key = address.key, %error, "cannot read a conversation; delete it, or restore a backup");
+                Ok(None)
+            }
+            log => log.map(Some),
+        }
+    }
+
     /// Drops the states of idle conversations from memory.
     pub(super) fn sweep(&self) {
         let now = self.clock.now();
@@ -237,7 +248,7 @@ impl Logs {
     }
 
     /// Writes a value of any size. If it exceeds a row, the row holds the prefix of its parts.
-    async fn save(
+    pub(super) async fn save(
         &self,
         address: &Address,
         name: String,
@@ -266,7 +277,7 @@ impl Logs {
         self.control.swap(LOGS, ControlRow { name, version, value }).await
     }
 
-    async fn decode<T: DeserializeOwned>(&self, mut row: ControlRow) -> Result<T, StoreError> {
+    pub(super) async fn decode<T: DeserializeOwned>(&self, mut row: ControlRow) -> Result<T, StoreError> {
         if let Ok(prefix) = serde_json::from_slice::<String>(&row.value) {
             row.value.clear();
             for number in 0..u32::MAX {

@@ -124,17 +124,10 @@ impl ConversationService {
         if job.status != JobStatus::Succeeded {
             end.detail = turn.stop.clone().or(job.detail).unwrap_or_default();
         } else if let Some(output) = job.output {
-            let mut warnings = job.warnings;
-            if hides_turns(&context) {
-                warnings.push(
-                    "earlier turns or notes were left out, because the provider's filter may reject them"
-                        .to_owned(),
-                );
-            }
-            end.detail = warnings.join("; ");
             String::from_utf8_lossy(jobs.body(job.job_id, output).await?.bytes())
                 .trim_end()
                 .clone_into(&mut end.text);
+            add_warnings(&mut end, &job, &context);
         }
         let attachment =
             if feedback != ModelFeedback::default() && self.cluster.has_format(PROMPTS_FORMAT).await? {
@@ -229,6 +222,30 @@ impl ConversationService {
             }
         }
     }
+}
+
+/// Adds the reasons not to take a reply at its word.
+fn add_warnings(end: &mut TurnEnd, job: &JobRow, context: &TurnContext) {
+    let mut warnings = job.warnings.clone();
+    warnings.extend(
+        job.trouble
+            .iter()
+            .flat_map(|trouble| trouble.lines())
+            .map(|line| format!("failed: {line}")),
+    );
+    if hides_turns(context) {
+        warnings.push(
+            "earlier turns or notes were left out, because the provider's filter may reject them".to_owned(),
+        );
+    }
+    if end.calls.iter().any(|call| call.state == CallState::Drafted) {
+        warnings.push("the turn was a draft, so its writes were not sent".to_owned());
+        // An end user sees only the text. JSON is read by a program, and must stay valid.
+        if serde_json::from_str::<serde::de::IgnoredAny>(&end.text).is_err() {
+            end.text += "\n\n[This is a draft: no action was carried out.]";
+        }
+    }
+    end.detail = warnings.join("; ");
 }
 
 /// Cuts the longest arguments and results until all fit in this many bytes, and says so in each.

@@ -106,6 +106,15 @@ impl ConversationService {
             .iter()
             .chain(&settings.peers)
             .try_for_each(|label| check_label("user or peer", label))?;
+        // Entries, snapshots and tokens wrap the settings in up to four more levels, and the JSON parser limits nesting.
+        if serde_json::from_str::<serde_json::Value>(&serde_json::json!([[[[settings]]]]).to_string())
+            .is_err()
+        {
+            return Err(UserError::new(
+                &codes::REQUEST_INVALID,
+                "`settings` are nested too deeply to be stored: use at most 120 levels in `params`",
+            ));
+        }
         let job = &*settings.job;
         if !job.goal.is_empty() || job.draft || job.rows.is_some() || job.workspace.is_some() {
             return Err(UserError::new(

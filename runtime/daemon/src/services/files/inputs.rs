@@ -69,18 +69,33 @@ pub(crate) fn name_of(key: &FileKey, tenant: &TenantId) -> String {
 
 /// Returns every upload that a job may read.
 pub(crate) fn uploads_of(spec: &JobSpec) -> impl Iterator<Item = FileKey> {
-    let table = spec.rows.as_ref().map(|rows| &rows.path);
-    spec.inputs
+    let inputs = spec
+        .inputs
         .iter()
-        .map(|input| &input.path)
-        .chain(table)
-        .flat_map(|path| {
-            let named = match Input::of(path, &spec.tenant) {
-                Input::Upload(key, _) => Some(key),
-                Input::Folder(..) | Input::Local => None,
-            };
-            stored_uploads(path).map(|(key, _)| key).chain(named)
+        .flat_map(|input| uploads_in(&input.path, &spec.tenant));
+    inputs.chain(upload_of_table(spec))
+}
+
+/// Returns the upload that a job's table came from.
+pub(crate) fn upload_of_table(spec: &JobSpec) -> Option<FileKey> {
+    let path = &spec.rows.as_ref()?.path;
+    uploads_in(path, &spec.tenant).last().or_else(|| {
+        // Journals up to format 20 have only the last part of the path, which is the digest if the job named the whole upload.
+        let digest = UploadFolder::digest_of(path.to_str()?.trim_start_matches("b3:").as_ref())?;
+        Some(FileKey {
+            tenant: spec.tenant.clone(),
+            kind: FileKind::Upload,
+            digest,
         })
+    })
+}
+
+fn uploads_in(path: &Path, tenant: &TenantId) -> impl Iterator<Item = FileKey> {
+    let named = match Input::of(path, tenant) {
+        Input::Upload(key, _) => Some(key),
+        Input::Folder(..) | Input::Local => None,
+    };
+    stored_uploads(path).map(|(key, _)| key).chain(named)
 }
 
 /// Returns the ancestors of a path that end like an upload in any data directory, each with the rest of the path.
@@ -161,3 +176,6 @@ impl Files {
         Ok(Arc::new(sources.labelled(&labels).without(own)))
     }
 }
+
+#[cfg(test)]
+mod tests;

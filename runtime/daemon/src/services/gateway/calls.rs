@@ -12,13 +12,16 @@ use anthill_contracts::job::event::LABELS_FORMAT;
 use anthill_contracts::job::protocol::{Question, Reply};
 use anthill_contracts::job::run::JobUpdate;
 use anthill_contracts::job::spec::{JobSpec, WorkSpec};
+use anthill_contracts::knowledge::external::ReceiptToken;
 use anthill_contracts::ports::answers::check_key;
 use anthill_contracts::ports::colony::Submission;
+use anthill_contracts::ports::erasure::ErasureSubject;
 use anthill_contracts::ports::gateway::{PendingReply, PlainCall};
 use anthill_contracts::ports::identity::Caller;
-use anthill_contracts::ports::model::{DeltaSink, ModelApi, ModelReply, RawRequest};
+use anthill_contracts::ports::model::{DeltaSink, ModelApi, ModelReply, Models as _, RawRequest};
 use anthill_contracts::ports::store::JobStatus;
 use anthill_models::PriceConfig;
+use anthill_models::address::is_local;
 use anthill_supervisors::node::error_of_call;
 use futures::StreamExt as _;
 use futures::future::OptionFuture;
@@ -26,6 +29,7 @@ use futures::future::OptionFuture;
 use super::Shared;
 use super::streams;
 use crate::services::call_spec::{CALL_SPEC, USER_ALIAS, stored_user};
+use crate::services::gc::links::Link;
 use crate::words;
 
 /// The topic under which a call goes to the node that runs its job.
@@ -50,10 +54,10 @@ const fn vendor_of(request: &RawRequest) -> &'static str {
 
 /// Returns the names that a request gives its end user.
 fn end_users_of(request: &RawRequest) -> Vec<String> {
-    let fields: serde_json::Value = serde_json::from_str(&request.delivery.labels).unwrap_or_default();
-    let pointers = ["/user", "/safety_identifier", "/metadata/user_id"].into_iter();
-    let users = pointers.filter_map(|pointer| fields.pointer(pointer)?.as_str());
-    users.filter(|user| !user.is_empty()).map(stored_user).collect()
+    anthill_endpoint::end_users(request)
+        .iter()
+        .map(|user| stored_user(user))
+        .collect()
 }
 
 impl Shared {
@@ -107,6 +111,27 @@ impl Shared {
         Err(UserError::new(&codes::REQUEST_INVALID, message))
     }
 
+    /// Links a call's receipt to its job. If that fails, an erasure still finds the receipt by its end user or in the reply.
+    pub(super) async fn link_receipt(&self, caller: &Caller, call: &PlainCall, job_id: JobId) {
+        let delivery = call
+            .question
+            .raw
+            .as_ref()
+            .map(|raw| &raw.delivery)
+            .filter(|delivery| delivery.is_receipt);
+        if let Some(receipt) = delivery.and_then(|delivery| delivery.id.parse::<ReceiptToken>().ok()) {
+            let link = Link::new(
+                caller.acting_tenant(),
+                &ErasureSubject::Job(job_id),
+                JobId::external(receipt.id),
+                self.parts.clock.now(),
+            );
+            if let Err(error) = link.save(&*self.parts.control).await {
+                tracing::warn!(%job_id, %error, "cannot link a receipt to its call");
+            }
+        }
+    }
+
     /// Returns the known models that a caller may use.
     pub(super) fn models_of(&self, caller: &Caller) -> Vec<ModelName> {
         let tenant = self.parts.serve.now().tenant(&caller.acting_tenant());
@@ -122,10 +147,24 @@ impl Shared {
     /// Returns the model that a task's request names, or why the task cannot use it.
     pub(super) fn own_model(&self, caller: &Caller, request: &RawRequest) -> Result<ModelName, String> {
         let name = &request.delivery.model;
-        let name = self
-            .addressed(request)
+        let addressed = self.addressed(request);
+        let name = addressed
+            .clone()
+            .ok()
+            .flatten()
+            .filter(|provider| name.split_once('/').is_none_or(|(prefix, _)| prefix != provider))
             .map_or_else(|| name.clone(), |provider| format!("{provider}/{name}"));
         let model = self.model_named(caller, &name, Some(vendor_of(request)));
+        // The daemon may know a local server by another address, as from outside a container.
+        let address = &request.delivery.addressee;
+        let stays_local = |model: &ModelName| {
+            is_local(address)
+                && model.provider() != vendor_of(request)
+                && !self.parts.models.would_disclose(address, model)
+        };
+        if !model.as_ref().is_ok_and(stays_local) {
+            addressed?;
+        }
         let model = model.map_err(|error| error.message)?;
         let tenant = self.parts.serve.now().tenant(&caller.acting_tenant());
         if !tenant.allows(&model) {
@@ -138,24 +177,37 @@ impl Shared {
     }
 
     /// Returns the provider that an agent has chosen, if the daemon can use it. A protocol's vendor is its clients' default, and no choice.
-    fn addressed<'a>(&self, request: &'a RawRequest) -> Option<&'a str> {
+    fn addressed(&self, request: &RawRequest) -> Result<Option<String>, String> {
         let models = &self.parts.models;
-        let labels: Vec<_> = request.delivery.addressee.split('.').collect();
+        let address = request.delivery.addressee.as_str();
+        let unknown = || {
+            format!(
+                "the agent addresses `{address:.100}`, which is not the address of exactly one provider: add it under `[models.providers]`, and name its model as PROVIDER/NAME"
+            )
+        };
+        let is_default = address == format!("api.{}.com", vendor_of(request));
+        let mut matching = models.providers_at(address);
+        if matching.len() > 1 {
+            matching.retain(|name| request.delivery.model.starts_with(&format!("{name}/")));
+        }
+        if is_default || !matching.is_empty() {
+            return Ok(matching.pop().filter(|_| !is_default));
+        }
+        let labels: Vec<_> = address.split('.').collect();
         let provider = match labels[..] {
             [_, "openai", "azure", "com"] => "azure",
             ["generativelanguage", "googleapis", "com"] => "gemini",
             [name, "anthill", "invalid"] if name.starts_with("google") => "gemini",
             [name] | [name, "anthill", "invalid"] | ["api", name, _] | [name, "ai"] => name,
-            _ => return None,
+            ["anthill", "invalid"] => return Ok(None),
+            _ => return Err(unknown()),
         };
         let is_usable = models.providers_with_keys().contains(provider)
             || models.configured_providers().iter().any(|name| name == provider);
-        let is_named = request
-            .delivery
-            .model
-            .split_once('/')
-            .is_some_and(|(prefix, _)| prefix == provider);
-        (is_usable && !is_named && provider != vendor_of(request)).then_some(provider)
+        if !is_usable && is_local(address) {
+            return Err(unknown());
+        }
+        Ok((is_usable && provider != vendor_of(request)).then(|| provider.to_owned()))
     }
 
     /// Returns the model that a client means. Clients of `OpenAI` name no provider. Of several that fit, `preferred` is taken.

@@ -11,7 +11,7 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, SignalId, TenantId};
 use anthill_contracts::ports::control::{ControlRow, ControlSpace};
-use anthill_contracts::ports::erasure::{Erasure, ErasureRequest, ErasureSubject};
+use anthill_contracts::ports::erasure::{Erasure, ErasureReport, ErasureRequest, ErasureSubject};
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::operations::AuditEntry;
 use anthill_contracts::ports::store::Scrub;
@@ -43,7 +43,7 @@ impl Collector {
         self: &Arc<Self>,
         caller: Caller,
         request: ErasureRequest,
-    ) -> Result<Erasure, UserError> {
+    ) -> Result<ErasureReport, UserError> {
         let key = json!([
             caller.name,
             caller.tenant,
@@ -53,16 +53,28 @@ impl Collector {
         ]);
         let asked = request.round;
         let collector = Arc::clone(self);
-        let work = move || async move { Box::pin(collector.erase(&caller, &request)).await };
+        let work = move || async move { Box::pin(collector.erase_with_report(&caller, &request)).await };
         let outcome = self.erasures.outcome(key.to_string(), asked, work).await?;
-        Ok(outcome.unwrap_or_else(|round| Erasure {
-            round: Some(round),
-            ..Erasure::default()
+        Ok(outcome.unwrap_or_else(|round| {
+            Erasure {
+                round: Some(round),
+                ..Erasure::default()
+            }
+            .into()
         }))
     }
 
     /// Erases data, or only reports what that would remove.
     pub async fn erase(&self, caller: &Caller, request: &ErasureRequest) -> Result<Erasure, UserError> {
+        Ok(Box::pin(self.erase_with_report(caller, request)).await?.erasure)
+    }
+
+    /// The same, with the data that it cannot reach.
+    pub async fn erase_with_report(
+        &self,
+        caller: &Caller,
+        request: &ErasureRequest,
+    ) -> Result<ErasureReport, UserError> {
         let _round = self.round.lock().await;
         let control = &self.arguments.control;
         let tenant = tenant_of(caller, &request.what);
@@ -74,17 +86,23 @@ impl Collector {
             &request.what,
         )
         .await?;
-        let mut report = Erasure {
+        let mut report = ErasureReport::from(Erasure {
             conversations: conversations.count(),
             notes: conversations.notes,
             obstacles: self.obstacles(&selection.jobs, &conversations).await?,
             ..Erasure::default()
-        };
+        });
         count(&mut report, &selection);
+        report
+            .warnings
+            .extend(selection.warnings.iter().chain(&conversations.warnings).cloned());
+        report
+            .absent_nodes
+            .extend(self.absent_nodes().await?.into_iter().map(|(_, name)| name));
         if !request.confirm {
             return Ok(report);
         }
-        blocked(&report.obstacles)?;
+        blocked(&report.erasure.obstacles)?;
         let by = (caller, self.arguments.clock.now());
         let mut entry = AuditEntry::new(by, "erase", &request.what.pseudonym(), AuditEntry::ASKED);
         entry.tenant = match request.what {
@@ -107,9 +125,13 @@ impl Collector {
                 .await
         };
         asked.settled(erasing.await).await?;
+        report
+            .absent_nodes
+            .extend(self.absent_nodes().await?.into_iter().map(|(_, name)| name));
+        let counts = &report.erasure;
         entry.outcome = format!(
             "jobs {}, conversations {}, notes {}, files {}, lessons {}",
-            report.jobs, report.conversations, report.notes, report.files, report.lessons
+            counts.jobs, counts.conversations, counts.notes, counts.files, counts.lessons
         );
         control.record(entry, None).await?;
         Ok(report)
@@ -187,6 +209,7 @@ impl Collector {
     ) -> Result<(), UserError> {
         let arguments = &self.arguments;
         let ids: BTreeSet<JobId> = selection.jobs.keys().copied().collect();
+        self.defer_for_absent(&selection.teachers).await?;
         // They cannot be found once the lessons are gone.
         for (job_id, job) in selection
             .jobs
@@ -219,8 +242,13 @@ impl Collector {
         }
         // A run may have reported its lessons just after its job ended.
         self.erase_lessons(&selection.teachers).await?;
+        for link in &selection.links {
+            link.remove(&*arguments.control).await?;
+        }
         arguments.store.sweep().await?;
         self.use_room().await;
+        // A node may have left meanwhile.
+        self.defer_for_absent(&selection.teachers).await?;
         let clearing = async {
             self.on_all_nodes(NodeStep::Clear(tenant.cloned())).await?;
             let of_jobs = arguments.store.scrub(Scrub::Full).await;
@@ -323,7 +351,9 @@ fn is_teacher(teachers: &Teachers, job_id: JobId) -> bool {
     teachers.jobs.as_ref().is_none_or(|jobs| jobs.contains(&job_id))
 }
 
-fn count(report: &mut Erasure, selection: &Selection) {
+fn count(report: &mut ErasureReport, selection: &Selection) {
+    report.recalls = selection.receipts as u64;
+    let report = &mut report.erasure;
     report.jobs = selection.jobs.len() as u64;
     report.files = selection.files.len() as u64;
     report.lessons = selection.lessons.len() as u64;

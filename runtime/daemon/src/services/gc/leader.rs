@@ -8,7 +8,7 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::event::LABELS_FORMAT;
-use anthill_contracts::ports::erasure::{Erasure, ErasureRequest};
+use anthill_contracts::ports::erasure::{ErasureReport, ErasureRequest};
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::operations::{Collection, CollectionRequest};
 use anthill_contracts::ports::store::StoreError;
@@ -103,7 +103,7 @@ impl Collector {
         self: &Arc<Self>,
         caller: &Caller,
         request: ErasureRequest,
-    ) -> Result<Erasure, UserError> {
+    ) -> Result<ErasureReport, UserError> {
         let cluster = &self.arguments.cluster;
         cluster.require_format(LABELS_FORMAT, "erasure").await?;
         if cluster.is_leader() {
@@ -120,7 +120,12 @@ impl Collector {
         let replies = join_all(peers.map(|node_id| cluster.ask::<_, Found>(*node_id, STEP, &step))).await;
         let mut found = self.perform(step).await?;
         for reply in replies {
-            let Found { lessons, jobs } = reply?;
+            let Found {
+                lessons,
+                jobs,
+                recalls,
+            } = reply?;
+            found.recalls.extend(recalls);
             found.lessons.extend(lessons);
             found.jobs.extend(jobs);
         }

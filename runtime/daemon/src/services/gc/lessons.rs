@@ -16,7 +16,7 @@ use anthill_contracts::ports::store::Scrub;
 use anthill_contracts::stored;
 use anthill_signals::base::{ErasedSignals, Teachers};
 use serde::{Deserialize, Serialize};
-use tracing::warn;
+use tracing::{debug, warn};
 
 use super::Collector;
 use crate::services::files::inputs;
@@ -45,6 +45,9 @@ pub(super) enum NodeStep {
 pub(super) struct Found {
     pub(super) lessons: BTreeSet<SignalId>,
     pub(super) jobs: BTreeSet<JobId>,
+    /// All of the tenant's recalls that have a receipt or a lesson.
+    #[serde(default)]
+    pub(super) recalls: BTreeSet<JobId>,
 }
 
 /// Returns the mark by which a collected job is found.
@@ -63,6 +66,7 @@ impl Collector {
         match step {
             NodeStep::Teachers => found.jobs = lessons.teachers().await?,
             NodeStep::Survey(teachers) => {
+                found.recalls = lessons.recalls(teachers.tenant.as_ref()).await?;
                 found.lessons = lessons.taught_by(teachers).await?;
                 if !found.lessons.is_empty() {
                     let signals: Vec<_> = found.lessons.iter().copied().collect();
@@ -70,7 +74,11 @@ impl Collector {
                     found.jobs.extend(exposed.into_iter().map(|run| run.job_id));
                 }
             }
-            NodeStep::Erase(teachers) => lessons.erase(teachers).await?,
+            NodeStep::Erase(teachers) => {
+                // Without its receipt, a recall can teach no more.
+                lessons.clear_receipts(Some(&teachers)).await?;
+                lessons.erase(teachers).await?;
+            }
             NodeStep::Clear(tenant) => {
                 self.arguments.uploads.drop_removed_copies().await?;
                 // The first pass marks the unused files, and the second removes them.
@@ -90,7 +98,12 @@ impl Collector {
         tenant: Option<&TenantId>,
         depth: Scrub,
     ) -> Result<(), UserError> {
-        self.arguments.lessons.clear_receipts(tenant).await?;
+        let all = tenant.map(|tenant| Teachers {
+            tenant: Some(tenant.clone()),
+            jobs: None,
+            until: None,
+        });
+        self.arguments.lessons.clear_receipts(all.as_ref()).await?;
         let batch = KnowledgeBatch {
             scrub: Some(depth),
             ..KnowledgeBatch::default()
@@ -103,6 +116,10 @@ impl Collector {
         let mut cleared = ErasedSignals::new();
         loop {
             tokio::time::sleep(LOOK_INTERVAL).await;
+            // The leader may not have seen yet that this node had started.
+            if let Err(problem) = self.apply_missed_erasures().await {
+                debug!(%problem, "cannot apply missed erasures; retrying");
+            }
             let erased = self.arguments.lessons.erased().await.unwrap_or_default();
             if !erased.is_subset(&cleared) {
                 match self.clear_knowledge(None, Scrub::Routine).await {
@@ -120,6 +137,7 @@ impl Collector {
         }
         let control = &*self.arguments.control;
         let teachers = self.on_all_nodes(NodeStep::Teachers).await?.jobs;
+        self.collect_links(&teachers).await?;
         for row in rows::all(control, SPACE).await? {
             if row.name.parse().is_ok_and(|job_id| !teachers.contains(&job_id)) {
                 control.remove(SPACE, row.name, row.version).await?;

@@ -6,6 +6,7 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, SignalId, TenantId};
 use anthill_contracts::job::event::Frame;
+use anthill_contracts::job::prompts::PromptVersion;
 use anthill_contracts::ports::erasure::{ErasureRequest, ErasureSubject};
 use anthill_contracts::ports::files::{FileFilter, FileKey, FileKind, StoredFile};
 use anthill_contracts::ports::identity::Caller;
@@ -13,6 +14,7 @@ use anthill_contracts::ports::store::{JobFilter, JobRow, StoreError};
 use anthill_signals::base::Teachers;
 
 use super::lessons::{Found, NodeStep};
+use super::links::Link;
 use super::{Collector, PAGE_ROWS};
 use crate::bundles::LESSONS;
 use crate::services::call_spec::{USER_ALIAS, stored_user};
@@ -32,6 +34,8 @@ pub(super) struct Candidate {
     origin: Option<JobId>,
     /// Whether it may have been given lessons to rewrite.
     is_reflection: bool,
+    /// Whether it is the tenant's reflection on a recall.
+    is_of_recall: bool,
 }
 
 /// Everything that an erasure covers, apart from conversations.
@@ -41,6 +45,10 @@ pub(super) struct Selection {
     pub(super) teachers: Teachers,
     pub(super) lessons: BTreeSet<SignalId>,
     pub(super) shown_to: BTreeSet<JobId>,
+    pub(super) links: Vec<Link>,
+    pub(super) receipts: usize,
+    /// The data that may belong to the subject, but has no link to it.
+    pub(super) warnings: Vec<String>,
 }
 
 /// Returns the tenant that a request is about, as far as it says so.
@@ -98,11 +106,12 @@ fn candidate(row: &JobRow, caller: &Caller, subject: &ErasureSubject) -> Result<
         is_named,
         origin: row.parent().or(fork.map(|fork| fork.parent)),
         is_reflection: row.bundle.as_deref() == Some(LESSONS),
+        is_of_recall: is_own && row.bundle.as_deref() == Some(LESSONS) && row.name == "reflect",
     })
 }
 
-/// Adds the shadows, forks and children of these jobs.
-fn add_copies(chosen: &mut BTreeSet<JobId>, all: &BTreeMap<JobId, Candidate>) {
+/// Adds the shadows, forks and children of these jobs, and all that is linked to them.
+fn add_copies(chosen: &mut BTreeSet<JobId>, all: &BTreeMap<JobId, Candidate>, links: &[Link]) {
     loop {
         let shadows = chosen
             .iter()
@@ -111,12 +120,41 @@ fn add_copies(chosen: &mut BTreeSet<JobId>, all: &BTreeMap<JobId, Candidate>) {
         let copies = all
             .iter()
             .filter(|(_, job)| job.origin.is_some_and(|origin| chosen.contains(&origin)));
-        let found: BTreeSet<JobId> = shadows.chain(copies.map(|(job_id, _)| *job_id)).collect();
+        let linked = links
+            .iter()
+            .filter(|link| link.source_job().is_some_and(|source| chosen.contains(&source)));
+        let found: BTreeSet<JobId> = shadows
+            .chain(linked.map(|link| link.target))
+            .chain(copies.map(|(job_id, _)| *job_id))
+            .collect();
         if found.is_subset(chosen) {
             return;
         }
         chosen.extend(found);
     }
+}
+
+fn named_upload(tenant: &TenantId, subject: &ErasureSubject) -> Option<FileKey> {
+    let ErasureSubject::Upload(digest) = subject else {
+        return None;
+    };
+    Some(FileKey {
+        tenant: tenant.clone(),
+        kind: FileKind::Upload,
+        digest: *digest,
+    })
+}
+
+/// Returns a warning if some of the remaining recalls could be those of an end user.
+fn unlinked_recalls(
+    subject: &ErasureSubject,
+    mut recalls: BTreeSet<JobId>,
+    links: &[Link],
+) -> Option<String> {
+    for link in links {
+        recalls.remove(&link.target);
+    }
+    (matches!(subject, ErasureSubject::User(_)) && !recalls.is_empty()).then(|| format!("recalls and `reflect` jobs that name no end user were not searched ({}): their receipts expire after `knowledge.keep_receipts`, and `anthill knowledge revoke --erase` removes a lesson", recalls.len()))
 }
 
 impl Collector {
@@ -128,45 +166,29 @@ impl Collector {
         let subject = &request.what;
         let tenant = tenant_of(caller, subject);
         let mut all = self.candidates(caller, subject).await?;
-        let mut chosen = self.collected_teachers(&tenant, subject).await?;
-        chosen.extend(
-            all.iter()
-                .filter(|(_, job)| job.is_named)
-                .map(|(job_id, _)| *job_id),
-        );
-        let mut uploads = BTreeSet::new();
-        match subject {
-            // It may have been collected.
-            ErasureSubject::Job(job_id) if !all.contains_key(job_id) => drop(chosen.insert(*job_id)),
-            ErasureSubject::Upload(digest) => {
-                let key = FileKey {
-                    tenant: tenant.clone(),
-                    kind: FileKind::Upload,
-                    digest: *digest,
-                };
-                for (job_id, _) in all.iter().filter(|(_, job)| job.is_visible) {
-                    if self.uploads_of(*job_id).await?.contains(&key) {
-                        chosen.insert(*job_id);
-                    }
-                }
-                uploads.insert(key);
-            }
-            _ => {}
-        }
-        add_copies(&mut chosen, &all);
+        let mut links = Link::all(&*self.arguments.control).await?;
+        links.retain(|link| caller.sees(&link.tenant));
+        let mut chosen = self.sources(&tenant, subject, &all, &links).await?;
         let is_tenant = matches!(subject, ErasureSubject::Tenant(_));
         let teachers = Teachers {
-            tenant: if is_tenant {
-                Some(tenant.clone())
-            } else {
-                caller.tenant.clone()
+            tenant: match subject {
+                ErasureSubject::Tenant(_) | ErasureSubject::User(_) => Some(tenant.clone()),
+                _ => caller.tenant.clone(),
             },
+            until: None,
             jobs: (!is_tenant).then(|| chosen.clone()),
         };
         let Found {
             lessons,
             jobs: mut shown_to,
+            mut recalls,
         } = self.on_all_nodes(NodeStep::Survey(teachers.clone())).await?;
+        let calls: Vec<_> = links
+            .iter()
+            .filter(|link| shown_to.contains(&link.target))
+            .filter_map(Link::source_job)
+            .collect();
+        shown_to.extend(calls);
         shown_to.retain(|job_id| all.get(job_id).is_some_and(|job| job.is_visible));
         if request.with_shown {
             chosen.extend(shown_to.iter().map(|job_id| {
@@ -184,12 +206,23 @@ impl Collector {
                 chosen.insert(*job_id);
             }
         }
-        add_copies(&mut chosen, &all);
+        add_copies(&mut chosen, &all, &[]);
         shown_to.retain(|job_id| !chosen.contains(job_id));
         let jobs = all
             .extract_if(.., |job_id, job| job.is_visible && chosen.contains(job_id))
             .collect();
-        uploads.extend(self.uploads_only_of(&jobs, &all).await?);
+        let mut uploads = self.uploads_only_of(&jobs, &all).await?;
+        uploads.extend(named_upload(&tenant, subject));
+        let is_erased = |job_id: &JobId| teachers.jobs.as_ref().is_none_or(|jobs| jobs.contains(job_id));
+        let receipts = recalls.extract_if(.., is_erased).count();
+        let mut warnings = self.unlinked_tables(&tenant, subject, &jobs, &all).await?;
+        recalls.extend(
+            all.iter()
+                .filter(|(_, job)| job.is_of_recall)
+                .map(|(job_id, _)| *job_id),
+        );
+        warnings.extend(unlinked_recalls(subject, recalls, &links));
+        links.retain(|link| is_erased(&link.target) && (!is_tenant || link.tenant == tenant));
         let mut files = self.files_of(caller).await?;
         files.retain(|file| uploads.contains(&file.key) || is_tenant && file.key.tenant == tenant);
         Ok(Selection {
@@ -198,7 +231,89 @@ impl Collector {
             teachers,
             lessons,
             shown_to,
+            links,
+            receipts,
+            warnings,
         })
+    }
+
+    /// Returns the jobs and recalls that have come from a subject.
+    async fn sources(
+        &self,
+        tenant: &TenantId,
+        subject: &ErasureSubject,
+        all: &BTreeMap<JobId, Candidate>,
+        links: &[Link],
+    ) -> Result<BTreeSet<JobId>, UserError> {
+        let mut chosen = self.collected_teachers(tenant, subject).await?;
+        let upload = named_upload(tenant, subject);
+        for (job_id, job) in all {
+            let has_read = match &upload {
+                Some(key) if job.is_visible => self.uploads_of(*job_id).await?.contains(key),
+                _ => false,
+            };
+            chosen.extend((job.is_named || has_read).then_some(*job_id));
+        }
+        match subject {
+            // It may have been collected.
+            ErasureSubject::Job(job_id) if !all.contains_key(job_id) => drop(chosen.insert(*job_id)),
+            ErasureSubject::Tenant(_) => {}
+            _ => {
+                let calls = chosen
+                    .iter()
+                    .copied()
+                    .filter(|job_id| job_id.is_call() && all.contains_key(job_id))
+                    .collect();
+                chosen.extend(self.recorded_recalls(calls).await?);
+            }
+        }
+        let source = subject.pseudonym();
+        chosen.extend(
+            links
+                .iter()
+                .filter(|link| link.tenant == *tenant && link.source == source)
+                .map(|link| link.target),
+        );
+        add_copies(&mut chosen, all, links);
+        Ok(chosen)
+    }
+
+    /// Returns a warning for each table that may matter to an erasure, and of which an earlier release kept only the file's name.
+    async fn unlinked_tables(
+        &self,
+        tenant: &TenantId,
+        subject: &ErasureSubject,
+        chosen: &BTreeMap<JobId, Candidate>,
+        others: &BTreeMap<JobId, Candidate>,
+    ) -> Result<Vec<String>, UserError> {
+        let (jobs, remedy) = match subject {
+            ErasureSubject::Tenant(_) => return Ok(Vec::new()),
+            ErasureSubject::Upload(_) => (others, "if it was in this upload, run `anthill erase job` on it"),
+            _ => (
+                chosen,
+                "if it was uploaded, run `anthill erase upload` on that upload",
+            ),
+        };
+        let mut warnings = Vec::new();
+        for (job_id, _) in jobs
+            .iter()
+            .filter(|(job_id, job)| job.is_visible && job.origin.is_none() && !job_id.is_call())
+        {
+            if let Some(first) = self.first_frame(*job_id).await?
+                && let Some(spec) = first
+                    .spec()
+                    .filter(|spec| spec.tenant == *tenant || chosen.contains_key(job_id))
+                && let Some(rows) = &spec.rows
+                && PromptVersion::in_events(&first.events) == PromptVersion::V1
+                && inputs::upload_of_table(spec).is_none()
+            {
+                warnings.push(format!(
+                    "{job_id} does not record where its table `{}` came from: {remedy}",
+                    rows.path.display()
+                ));
+            }
+        }
+        Ok(warnings)
     }
 
     async fn files_of(&self, caller: &Caller) -> Result<Vec<StoredFile>, UserError> {

@@ -140,7 +140,7 @@ fn result(
         label: layout.label(&row),
         correct: expected.map(|(field, column)| output[field].agrees_with(row.cell(column))),
         error: task
-            .filter(|_| status == TaskStatus::Failed)
+            .filter(|_| matches!(status, TaskStatus::Failed | TaskStatus::Succeeded))
             .and_then(|(_, task)| task.detail.clone().or_else(|| Some(task.reason?.to_string()))),
         task: task.map(|(job_id, task)| {
             task.reused

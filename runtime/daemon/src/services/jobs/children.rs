@@ -79,9 +79,9 @@ impl JobService {
     async fn place(&self, order: &ChildOrder) -> Result<NodeId, UserError> {
         let shared = &self.shared;
         let mut needs = shared.needs(self.spec_of(order).await?).await?;
-        // No card lists these, so the node checks them itself.
+        // A card may not list these, so the node checks them itself.
         needs.retain(|need| {
-            !["program:", "path:", "script:", "secret:"]
+            !["program:", "path:", "script:", "secret:", "price:"]
                 .iter()
                 .any(|kind| need.starts_with(kind))
         });

@@ -316,11 +316,16 @@ impl Control {
 
 impl KnowledgeControl for Control {
     fn recall(&self, query: RecallQuery) -> Answer<'_, Recalled> {
-        Box::pin(self.external().recall(query, None))
+        Box::pin(self.external().recall(query, None, Vec::new()))
     }
 
-    fn recall_after(&self, query: RecallQuery, response: Digest) -> Answer<'_, Recalled> {
-        Box::pin(self.external().recall(query, Some(response)))
+    fn recall_for_call(
+        &self,
+        query: RecallQuery,
+        response: Option<Digest>,
+        users: Vec<String>,
+    ) -> Answer<'_, Recalled> {
+        Box::pin(self.external().recall(query, response, users))
     }
 
     fn outcome(&self, report: OutcomeReport) -> Answer<'_, OutcomeResponse> {

@@ -1,25 +1,25 @@
 //! The three calls of external agents: validation, the class of evidence, and the node that handles a receipt.
 
+use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::{JobId, ReceiptId};
+use anthill_contracts::id::{JobId, ReceiptId, TenantId};
 use anthill_contracts::knowledge::external::{
     Counting, DEFAULT_KIND, LessonProposal, OutcomeReport, OutcomeResponse, Proposed, RecallQuery, Recalled,
     ReceiptCall, ReceiptRequest, ReceiptResult, ReceiptToken, RunVerdict,
 };
 use anthill_contracts::knowledge::signal::{EvidenceClass, TaskExcerpt};
 use anthill_contracts::knowledge::verdict::lesson_text;
+use anthill_contracts::ports::erasure::ErasureSubject;
 use anthill_contracts::ports::fleet::{PeerAnswer, PeerQuestion};
 use anthill_contracts::ports::identity::{Caller, caller_id};
-use anthill_contracts::ports::model::ModelReply;
-use anthill_contracts::{codes, stored};
 use anthill_knowledge::KnowledgeHandle;
 use anthill_signals::base::ExternalRecall;
 use anthill_signals::choice::hygiene::task_excerpt;
-use serde_json::Value;
 
 use super::KnowledgeServiceArguments;
 use crate::entropy;
+use crate::services::gc::links::{Link, receipt_in};
 
 /// The calls of one caller.
 #[derive(Clone, Copy)]
@@ -35,8 +35,16 @@ impl ExternalCalls<'_> {
         self,
         query: RecallQuery,
         response: Option<Digest>,
+        mut users: Vec<String>,
     ) -> Result<Recalled, UserError> {
         query.check()?;
+        users.extend(
+            query
+                .tags
+                .iter()
+                .filter_map(|tag| tag.strip_prefix("user="))
+                .map(str::to_owned),
+        );
         let scope = query.kind.clone().or_else(|| DEFAULT_KIND.parse().ok());
         let scope = scope.expect("the default kind is a scope");
         let tenant = self.caller.acting_tenant();
@@ -53,7 +61,35 @@ impl ExternalCalls<'_> {
             Some(response) => self.receipt_of(response).await?,
             None => has_episode.then_some(recall.ask.receipt_id),
         };
-        Ok(self.handle.recall_external(recall, earlier).await?)
+        // The link comes first, so that no receipt is without one. If the earlier receipt has expired, there is a new one.
+        let expected = earlier.unwrap_or(recall.ask.receipt_id);
+        self.link_users(&users, expected).await?;
+        let recalled = self.handle.recall_external(recall, earlier).await?;
+        if recalled.receipt.id != expected {
+            self.link_users(&users, recalled.receipt.id).await?;
+        }
+        Ok(recalled)
+    }
+
+    async fn link_users(self, users: &[String], receipt: ReceiptId) -> Result<(), UserError> {
+        for user in users {
+            self.link(
+                &self.caller.acting_tenant(),
+                ErasureSubject::User(user.clone()),
+                JobId::external(receipt),
+            )
+            .await?;
+        }
+        Ok(())
+    }
+
+    async fn link(self, tenant: &TenantId, source: ErasureSubject, target: JobId) -> Result<(), UserError> {
+        if let Some(control) = &self.arguments.control {
+            Link::new(tenant.clone(), &source, target, self.arguments.clock.now())
+                .save(&**control)
+                .await?;
+        }
+        Ok(())
     }
 
     /// Returns the receipt that is the id of a recorded response.
@@ -67,9 +103,7 @@ impl ExternalCalls<'_> {
         else {
             return Ok(None);
         };
-        let reply: ModelReply = stored::decode_json("a response", store.blob(entry.output).await?.bytes())?;
-        let body: Option<Value> = reply.raw.and_then(|raw| serde_json::from_str(&raw.body).ok());
-        Ok(body.and_then(|body| Some(body["id"].as_str()?.parse::<ReceiptToken>().ok()?.id)))
+        Ok(receipt_in(&store.blob(entry.output).await?))
     }
 
     pub(super) async fn outcome(self, report: OutcomeReport) -> Result<OutcomeResponse, UserError> {
@@ -96,7 +130,18 @@ impl ExternalCalls<'_> {
         let mut reflection = None;
         if let Some(reflecting) = self.arguments.reflection.as_ref().filter(|_| counted) {
             // The outcome is durable, so a failure here must not make the caller retry.
-            match reflecting.reflect(task, &report).await {
+            let tenant = task.tenant.clone();
+            let linked = async {
+                let Some((job_id, receipts)) = reflecting.reflect(task, &report).await? else {
+                    return Ok(None);
+                };
+                for receipt in receipts {
+                    self.link(&tenant, ErasureSubject::Job(JobId::external(receipt)), job_id)
+                        .await?;
+                }
+                Ok::<_, UserError>(Some(job_id))
+            };
+            match linked.await {
                 Ok(job_id) => reflection = job_id,
                 Err(problem) => {
                     reason = format!("{reason}; no reflection: {}", problem.for_callers().message);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::{JobId, ScopePath, SignalId, TenantId};
+use anthill_contracts::id::{JobId, ReceiptId, ScopePath, SignalId, TenantId};
 use anthill_contracts::job::budget::Millis;
 use anthill_contracts::knowledge::external::{OutcomeReport, RecalledTask};
 use anthill_contracts::knowledge::signal::Polarity;
@@ -72,7 +72,7 @@ struct State {
     started: VecDeque<(u64, TenantId)>,
     /// Jobs that are not followed yet.
     new: Vec<JobId>,
-    failures: VecDeque<(Digest, Params)>,
+    failures: VecDeque<(Digest, ReceiptId, Params)>,
     /// The groups that were submitted for consolidation. Some of them yield no lesson.
     rewritten: BTreeSet<Vec<SignalId>>,
 }
@@ -118,11 +118,12 @@ impl Reflection {
     }
 
     /// Starts a job for a failure that comes with details, or for a success at a task that failed before.
+    /// Returns it with the receipts whose text it has.
     pub(super) async fn reflect(
         &self,
         task: RecalledTask,
         report: &OutcomeReport,
-    ) -> Result<Option<JobId>, UserError> {
+    ) -> Result<Option<(JobId, Vec<ReceiptId>)>, UserError> {
         let [tried, why] =
             [&report.tried, &report.why].map(|text| excerpt(text.as_deref().unwrap_or_default()));
         let is_failure = report.score < SUCCESS_MIN;
@@ -130,9 +131,12 @@ impl Reflection {
             return Ok(None);
         }
         let (same_task, text) = task.excerpt.map(|task| (task.digest, task.text)).unzip();
+        let mut receipts = vec![report.receipt.id];
         let params = {
             let failures = &mut self.state().failures;
-            let place = failures.iter().position(|(digest, _)| Some(*digest) == same_task);
+            let place = failures
+                .iter()
+                .position(|(digest, ..)| Some(*digest) == same_task);
             match place.and_then(|place| failures.remove(place)) {
                 _ if is_failure => {
                     let params = Params {
@@ -143,20 +147,33 @@ impl Reflection {
                         ..Params::default()
                     };
                     if let Some(digest) = same_task {
-                        failures.push_front((digest, params.clone()));
+                        failures.push_front((digest, report.receipt.id, params.clone()));
                     }
                     failures.truncate(FAILURES_MAX);
                     params
                 }
-                Some((_, failure)) => Params {
-                    success: tried,
-                    ..failure
-                },
+                Some((_, receipt, failure)) => {
+                    receipts.push(receipt);
+                    Params {
+                        success: tried,
+                        ..failure
+                    }
+                }
                 None => return Ok(None),
             }
         };
+        // The failure may have been erased since.
+        if let Some(failed) = receipts
+            .get(1)
+            .filter(|_| report.receipt.node == self.knowledge.node() || self.knowledge.shares_receipts())
+            && !self.knowledge.has_receipt(*failed).await?
+        {
+            return Ok(None);
+        }
         let key = report.receipt.id.to_string();
-        self.submit(&task.tenant, "reflect", &params, key).await.map(Some)
+        self.submit(&task.tenant, "reflect", &params, key)
+            .await
+            .map(|job_id| Some((job_id, receipts)))
     }
 
     /// Starts a job for each group that has had none, as far as the limits allow.

@@ -2,9 +2,10 @@
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
-use anthill_contracts::job::call::CallState;
+use anthill_contracts::job::call::{CallCounts, CallState};
 use anthill_contracts::job::provenance::Trial;
 use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::job::trouble::is_clean;
 use anthill_contracts::ports::calls::CallFilter;
 use anthill_contracts::ports::rollouts::Tally;
 use anthill_contracts::ports::store::{JobRow, JobStatus, StoreError};
@@ -26,6 +27,12 @@ pub(super) fn has_outcome(job: &JobRow) -> bool {
     job.status.is_terminal() || job.status == JobStatus::Paused && !waits
 }
 
+/// Returns the mean score of a job's tasks, in thousandths.
+pub(super) fn score_of(job: &JobRow) -> Option<u64> {
+    let score = job.score.as_ref()?;
+    (score.with.sum_milli + score.control.sum_milli + score.unaided.sum_milli).checked_div(score.tasks())
+}
+
 impl Rollouts {
     /// Returns a job as a tally of one.
     pub(super) async fn tally(&self, job: &JobRow) -> Result<Tally, StoreError> {
@@ -36,9 +43,15 @@ impl Rollouts {
             ..CallFilter::default()
         };
         let denied = self.parts.store.calls(filter).await?;
+        // A shadow cannot send its writes.
+        let effects = if job.job_id.is_shadow() {
+            CallCounts::default()
+        } else {
+            job.effects
+        };
         Ok(Tally {
             jobs: 1,
-            failures: u64::from(job.status != JobStatus::Succeeded),
+            failures: u64::from(!is_clean(job.status, job.trouble.as_deref(), effects)),
             denials: u64::from(denied.iter().any(|call| call.settled_by.is_none())),
             rejections: u64::from(denied.iter().any(|call| call.settled_by.is_some())),
             usd_micro: job.spent.plus(job.saved).usd_micro,
@@ -59,8 +72,11 @@ impl Rollouts {
             let Some(job) = self.parts.store.job(job_id).await?.filter(has_outcome) else {
                 return Ok(());
             };
-            match job.provenance.as_ref().and_then(|provenance| provenance.trial) {
-                Some(trial) => self.count(job_id, trial, self.tally(&job).await?).await,
+            match trial_of(&job) {
+                Some(trial) => {
+                    self.count(job_id, trial, self.tally(&job).await?, score_of(&job))
+                        .await
+                }
                 None => Ok(()),
             }
         };
@@ -80,6 +96,7 @@ impl Rollouts {
                     failures: 1,
                     ..Tally::default()
                 },
+                None,
             )
             .await
         {
@@ -87,7 +104,13 @@ impl Rollouts {
         }
     }
 
-    async fn count(&self, job_id: JobId, trial: Trial, job: Tally) -> Result<(), UserError> {
+    async fn count(
+        &self,
+        job_id: JobId,
+        trial: Trial,
+        job: Tally,
+        score: Option<u64>,
+    ) -> Result<(), UserError> {
         let subject = lock(&self.records).iter().find_map(|(subject, (_, record))| {
             (record.active()?.rollout.rollout_id == trial.rollout_id).then(|| subject.clone())
         });
@@ -96,7 +119,7 @@ impl Rollouts {
         {
             let mut ends = lock(&self.ends);
             let waiting = ends.entry(subject.clone()).or_default();
-            waiting.push((job_id, trial, job));
+            waiting.push((job_id, trial, job, score));
             if waiting.len() > 1 {
                 // The task of the first one writes this one too.
                 return Ok(());
@@ -107,8 +130,8 @@ impl Rollouts {
             .change(&subject, None, |record| {
                 let ends = taken.get_or_insert_with(|| lock(&self.ends).remove(&subject).unwrap_or_default());
                 if let Some(course) = &mut record.course {
-                    for (job_id, trial, job) in &*ends {
-                        course.observe(*job_id, *trial, *job);
+                    for (job_id, trial, job, score) in &*ends {
+                        course.observe_scored(*job_id, *trial, *job, *score);
                     }
                 }
                 Ok(())
@@ -119,4 +142,12 @@ impl Rollouts {
         }
         changed.map(drop)
     }
+}
+
+/// A draft that only pretended to write counts neither for nor against its version.
+pub(super) fn trial_of(job: &JobRow) -> Option<Trial> {
+    job.provenance
+        .as_ref()?
+        .trial
+        .filter(|_| job.effects.drafted == 0)
 }

@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::{JobId, TenantId};
-use anthill_contracts::job::provenance::Trial;
+use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::rollouts::Tally;
 use anthill_contracts::ports::store::{JobFilter, JobRow, JobStatus, StoreError};
 use anthill_policy::rollout::{Closing, Course};
 use tracing::warn;
 
-use super::outcomes::has_outcome;
+use super::outcomes::{has_outcome, score_of, trial_of};
 use super::record::{Record, Subject};
 use super::{Rollouts, lock};
 
@@ -27,10 +26,6 @@ const AWAITED_MAX: usize = 1000;
 /// Most earlier jobs of the first tenants that are counted, and most jobs of each that are searched for them.
 const EARLIER_MAX: usize = 200;
 const SEARCHED_MAX: usize = 2000;
-
-fn trial_of(job: &JobRow) -> Option<Trial> {
-    job.provenance.as_ref()?.trial
-}
 
 impl Rollouts {
     /// Advances the rollouts whose stage is complete, for as long as it runs.
@@ -106,11 +101,11 @@ impl Rollouts {
     /// Counts the awaited jobs that are overdue, or that their node has not counted, and advances after the last.
     async fn conclude(&self, subject: &Subject, closing: &Closing) -> Result<(), UserError> {
         let is_overdue = self.parts.clock.now() >= closing.deadline;
-        let mut ends: Vec<(JobId, Option<(Trial, Tally)>)> = Vec::new();
+        let mut ends = Vec::new();
         for job_id in &closing.open {
             let end = match self.parts.store.job(*job_id).await? {
                 Some(job) if !has_outcome(&job) && !is_overdue => break,
-                Some(job) => trial_of(&job).zip(Some(self.tally(&job).await?)),
+                Some(job) => trial_of(&job).zip(Some((self.tally(&job).await?, score_of(&job)))),
                 None => None,
             };
             ends.push((*job_id, end));
@@ -125,7 +120,9 @@ impl Rollouts {
                     .as_ref()
                     .is_some_and(|closing| closing.open.contains(job_id));
                 match end {
-                    Some((trial, job)) if is_awaited => course.observe(*job_id, *trial, *job),
+                    Some((trial, (job, score))) if is_awaited => {
+                        course.observe_scored(*job_id, *trial, *job, *score);
+                    }
                     _ => course.forget(*job_id),
                 }
             }

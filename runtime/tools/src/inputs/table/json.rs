@@ -1,62 +1,114 @@
 //! The rows of a JSON array or of JSON Lines. Columns are in the order in which they first occur.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
+use anthill_contracts::fault::UserError;
 use anthill_contracts::job::table::{Batches, Cell, Column, TableFormat, TableHeader, TableRow, invalid};
+use serde::Deserializer as _;
+use serde::de::{self, MapAccess, SeqAccess, Visitor};
+use serde_json::Deserializer;
 use serde_json::value::RawValue;
 
 use super::{COLUMNS_MAX, Table, too_wide};
 
 pub(super) fn read(name: &str, text: &str) -> Table {
     let malformed = |error| invalid(format!("invalid JSON: {error}"));
-    let mut rows: Vec<&RawValue> = serde_json::Deserializer::from_str(text)
-        .into_iter()
+    let mut values = Deserializer::from_str(text).into_iter::<&RawValue>();
+    let first: Vec<_> = values
+        .by_ref()
+        .take(2)
         .collect::<Result<_, _>>()
         .map_err(malformed)?;
-    match rows[..] {
+    let mut reader = RowReader::default();
+    match first[..] {
         [only] if only.get().starts_with('[') => {
-            rows = serde_json::from_str(only.get()).map_err(malformed)?;
+            let read = Deserializer::from_str(only.get()).deserialize_seq(&mut reader);
+            read.map_err(|error| reader.error.take().unwrap_or_else(|| malformed(error)))?;
         }
         [_] if name.to_lowercase().rsplit('.').next() == Some("json") => {
             return Err(invalid(
                 "it is one JSON object: expected an array of objects, as pandas writes with `orient=\"records\"`, or one object on each line",
             ));
         }
-        _ => {}
+        _ => {
+            for row in first.into_iter().map(Ok).chain(values) {
+                reader.add(row.map_err(malformed)?)?;
+            }
+        }
     }
-    let mut header = TableHeader {
+    let header = TableHeader {
         format: TableFormat::Jsonl,
+        columns: reader.columns,
         ..TableHeader::default()
     };
-    let mut positions = BTreeMap::new();
-    let mut batches = Batches::default();
-    for (number, row) in (1..).zip(rows) {
-        let fields: BTreeMap<String, &RawValue> = serde_json::from_str(row.get())
-            .map_err(|_| invalid(format!("row {number} is not a JSON object")))?;
-        let mut fields = Vec::from_iter(fields);
-        // Each value is a part of the text.
-        fields.sort_by_key(|(_, value)| value.get().as_ptr());
-        let mut cells = Vec::new();
-        for (key, value) in fields {
-            let position = *positions.entry(key).or_insert_with_key(|key| {
-                header.columns.push(Column {
+    Ok((header, reader.batches))
+}
+
+/// Reads one cell at a time, so that the limits apply before the memory is taken.
+#[derive(Default)]
+struct RowReader {
+    columns: Vec<Column>,
+    positions: BTreeMap<String, usize>,
+    cells: Vec<Cell>,
+    batches: Batches,
+    /// The reason for which it has stopped the parser.
+    error: Option<UserError>,
+}
+
+impl RowReader {
+    fn add(&mut self, row: &RawValue) -> Result<(), UserError> {
+        let number = self.batches.rows + 1;
+        let read = Deserializer::from_str(row.get()).deserialize_map(&mut *self);
+        read.map_err(|_| {
+            self.error
+                .take()
+                .unwrap_or_else(|| invalid(format!("row {number} is not a JSON object")))
+        })?;
+        self.batches
+            .push(&TableRow(number, std::mem::take(&mut self.cells)))
+    }
+
+    fn stop<E: de::Error>(&mut self, error: UserError) -> E {
+        E::custom(self.error.insert(error))
+    }
+}
+
+impl<'de> Visitor<'de> for &mut RowReader {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("rows")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut rows: A) -> Result<(), A::Error> {
+        while let Some(row) = rows.next_element()? {
+            self.add(row).map_err(|error| self.stop(error))?;
+        }
+        Ok(())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<(), A::Error> {
+        while let Some((key, value)) = fields.next_entry::<String, &RawValue>()? {
+            let position = *self.positions.entry(key).or_insert_with_key(|key| {
+                self.columns.push(Column {
                     name: key.clone(),
                     heading: key.clone(),
                 });
-                header.columns.len() - 1
+                self.columns.len() - 1
             });
             if position == COLUMNS_MAX {
-                return Err(too_wide());
+                return Err(self.stop(too_wide()));
             }
-            cells.resize(cells.len().max(position + 1), Cell::Missing);
-            cells[position] = serde_json::from_str(value.get()).map_or_else(
+            self.cells
+                .resize(self.cells.len().max(position + 1), Cell::Missing);
+            self.cells[position] = serde_json::from_str(value.get()).map_or_else(
                 |_| Cell::Json {
                     json: value.get().to_owned(),
                 },
                 Cell::Text,
             );
         }
-        batches.push(&TableRow(number, cells))?;
+        Ok(())
     }
-    Ok((header, batches))
 }

@@ -5,12 +5,15 @@ use std::collections::BTreeSet;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::table::{Cell, TableFormat, TableRequest, invalid};
 
-use super::{Table, find_header, has_text, of_grid};
+use super::{COLUMNS_MAX, Table, find_header, has_text, of_grid, too_wide};
 use crate::inputs::parse::header::SAMPLE_ROWS;
 use crate::inputs::parse::values::{DELIMITERS, declaration, delimiter};
 
 /// The separator of a file with one column. UTF-8 never has this byte.
 const NONE: u8 = 0xff;
+
+/// A row of this size exceeds the limit of a stored row, however it is quoted.
+const SCANNED_BYTES_MAX: usize = 2 << 20;
 
 #[derive(Clone, Copy)]
 struct Dialect {
@@ -96,8 +99,17 @@ fn rows(text: &str, dialect: Dialect) -> impl Iterator<Item = Result<Vec<Cell>, 
         .delimiter(dialect.separator)
         .quoting(dialect.has_quotes)
         .from_reader(text.as_bytes());
-    reader.into_records().map(move |record| {
-        let record = record.map_err(invalid)?;
+    let mut records = Some(reader.into_records());
+    let checked = std::iter::from_fn(move || {
+        let start = usize::try_from(records.as_ref()?.reader().position().byte()).ok()?;
+        if let Err(error) = check_size(text[start..].trim_start_matches(['\r', '\n']), dialect) {
+            records = None;
+            return Some(Err(error));
+        }
+        Some(records.as_mut()?.next()?.map_err(invalid))
+    });
+    checked.map(move |record| {
+        let record = record?;
         let start = usize::try_from(record.position().map_or(0, csv::Position::byte)).map_err(invalid)?;
         let written = text[start..].trim_start_matches(['\r', '\n']);
         if dialect.has_quotes && !is_written_as(&record, written) {
@@ -106,6 +118,36 @@ fn rows(text: &str, dialect: Dialect) -> impl Iterator<Item = Result<Vec<Cell>, 
         }
         Ok(record.iter().map(|cell| Cell::Text(cell.to_owned())).collect())
     }).filter(has_text)
+}
+
+/// Checks the size of the first row of a text, before the parser allocates memory for it.
+fn check_size(text: &str, dialect: Dialect) -> Result<(), UserError> {
+    let mut cells = 1;
+    let mut is_quoted = false;
+    // Quoting starts with a cell, or continues after a doubled mark.
+    let mut may_quote = true;
+    for byte in text.bytes().take(SCANNED_BYTES_MAX) {
+        match byte {
+            b'"' if dialect.has_quotes && may_quote => is_quoted = !is_quoted,
+            _ if is_quoted => {}
+            b'\r' | b'\n' => return Ok(()),
+            _ => {
+                may_quote = byte == dialect.separator;
+                cells += usize::from(may_quote);
+                if cells > COLUMNS_MAX {
+                    return Err(too_wide());
+                }
+            }
+        }
+    }
+    if text.len() <= SCANNED_BYTES_MAX {
+        return Ok(());
+    }
+    Err(invalid(format!(
+        "the row `{}` exceeds {} MiB: shorten it, or close its quotation mark",
+        format!("{text:.40}").escape_debug(),
+        SCANNED_BYTES_MAX >> 20
+    )))
 }
 
 /// Whether a text starts with exactly these cells. The parser accepts a stray quotation mark, and drops it or joins rows.

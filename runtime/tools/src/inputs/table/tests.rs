@@ -186,3 +186,32 @@ fn each_guess_is_reported_and_can_be_overridden() {
         ("proszę", 1)
     );
 }
+
+#[test]
+fn too_many_columns_are_refused_in_any_row_but_quoted_separators_are_not_columns() {
+    let request = TableRequest {
+        header: Some("1-2".to_owned()),
+        ..TableRequest::default()
+    };
+    let grouped = of_text(
+        "t.csv",
+        format!("{}\na,b\n1,2\n", "x".repeat(5000)).into(),
+        &request,
+    );
+    assert!(grouped.is_err_and(|error| error.message.contains("of its header exceeds")));
+    assert!(read("t.csv", "x".repeat(3 << 20), "").contains("exceeds 2 MiB"));
+    let commas = ",".repeat(COLUMNS_MAX);
+    let late = format!("id,text\n{}2,b{commas}\n", "1,a\n".repeat(SAMPLE_ROWS));
+    let fields: BTreeMap<_, _> = (0..=COLUMNS_MAX).map(|key| (key, 1)).collect();
+    for (name, file) in [
+        ("t.csv", format!("text{commas}\na\n")),
+        ("t.csv", late),
+        ("t.json", serde_json::json!([fields]).to_string()),
+    ] {
+        assert_eq!(read(name, file, "text"), too_wide().message);
+    }
+    assert_eq!(
+        read("t.csv", format!("id,text\n1,\"\"\"{commas}\"\n"), "text"),
+        format!("id|text/1|\"{commas}")
+    );
+}

@@ -93,7 +93,7 @@ def _intercept(httpx: Any) -> None:
 
 def _passed_headers(request: Any) -> dict[str, str]:
     betas = {name: request.headers[name] for name in ["anthropic-beta"] if name in request.headers}
-    return {**betas, "anthill-provider": request.url.raw_host.decode()}
+    return {**betas, "anthill-provider": request.url.netloc.decode()}
 
 
 def _model_call(request: Any, httpx: Any) -> tuple[str, dict[str, Any]] | None:

@@ -2,21 +2,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anthill_contracts::job::call::CallState;
-use anthill_contracts::job::event::JobEvent;
-use anthill_contracts::job::state::JobState;
-use anthill_contracts::job::step::{StepKind, StepRecord};
-use anthill_contracts::job::task::{ReasonCode, TaskStatus};
-use anthill_contracts::job::trouble::{FailedTask, FailedTool, Trouble};
+use serde::{Deserialize, Serialize};
 
-#[derive(Debug, Clone, Default)]
+use super::JobState;
+use crate::id::TaskId;
+use crate::job::call::CallState;
+use crate::job::event::JobEvent;
+use crate::job::step::{StepKind, StepRecord};
+use crate::job::task::{ReasonCode, TaskStatus};
+use crate::job::trouble::{FailedTask, FailedTool, Trouble};
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Failures {
     /// Positions of failed tasks, by the position of their node.
     tasks: BTreeMap<usize, BTreeSet<usize>>,
     tools: BTreeMap<String, ToolFailures>,
+    /// By the position of a task, the length of the effect ledger when it was last reopened.
+    redone_at: BTreeMap<usize, usize>,
 }
 
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 struct ToolFailures {
     calls: u64,
     /// By the position of a task, its failed calls and the first message.
@@ -47,10 +52,13 @@ impl Failures {
                         .map_or(0, |(calls, _)| calls);
                 }
             }
-            (JobEvent::TaskReopened { .. }, Some(position)) => self.tools.retain(|_, failures| {
-                failures.calls -= failures.by_task.remove(position).map_or(0, |(calls, _)| calls);
-                failures.calls > 0
-            }),
+            (JobEvent::TaskReopened { .. }, Some(position)) => {
+                self.redone_at.insert(*position, job.calls.entries().len());
+                self.tools.retain(|_, failures| {
+                    failures.calls -= failures.by_task.remove(position).map_or(0, |(calls, _)| calls);
+                    failures.calls > 0
+                });
+            }
             _ => {}
         }
     }
@@ -63,7 +71,8 @@ impl Failures {
         let is_decided = job.calls.get(*call_id).is_some_and(|call| {
             call.state == CallState::Denied && (call.rule.is_some() || call.settled_by.is_some())
         });
-        if !is_decided {
+        // A denial is no failure of a job. But it leaves a row incomplete, and so its table.
+        if !is_decided || job.table().is_some() {
             let failures = self.tools.entry(tool.clone()).or_default();
             failures.calls += 1;
             failures
@@ -74,10 +83,14 @@ impl Failures {
         }
     }
 
-    pub(super) fn trouble(&self, job: &JobState) -> Option<Box<Trouble>> {
+    fn trouble(&self, job: &JobState) -> Option<Box<Trouble>> {
         let plan = job.plan.as_ref()?;
         let nodes = self.tasks.iter().filter(|(node, _)| {
             !job.nodes[**node].is_dropped()
+                && !job.nodes[**node]
+                    .tasks
+                    .first()
+                    .is_some_and(|task_id| job.is_redone(*task_id))
                 && (plan.nodes[**node].part.is_none() || plan.nodes[**node].parent().is_some())
         });
         let tasks = nodes
@@ -112,5 +125,53 @@ impl Failures {
             trouble.tasks = job.failed_rows().take(Trouble::NAMED_MAX).collect();
         }
         (!trouble.is_empty()).then(|| Box::new(trouble))
+    }
+}
+
+impl JobState {
+    /// Returns the tasks and tool calls that have failed.
+    pub fn trouble(&self) -> Option<Box<Trouble>> {
+        self.failures.trouble(self)
+    }
+
+    /// Returns the first reason why a task's work is incomplete: in its tree, a subtask or a call has failed, or a write was not sent.
+    pub fn flaw_of(&self, task_id: TaskId) -> Option<String> {
+        let mut subtasks = self
+            .delegations
+            .of(task_id)
+            .filter(|(subtask, _)| !self.is_redone(*subtask));
+        self.own_flaw(task_id)
+            .or_else(|| subtasks.find_map(|(subtask, _)| self.flaw_of(subtask)))
+    }
+
+    /// Whether a subtask belongs to work that has been reopened since.
+    fn is_redone(&self, task_id: TaskId) -> bool {
+        self.parent_of(task_id)
+            .zip(self.delegation(task_id))
+            .is_some_and(|(parent, delegation)| {
+                delegation.is_abandoned && self.tasks[&parent].base().times > 0 || self.is_redone(parent)
+            })
+    }
+
+    fn own_flaw(&self, task_id: TaskId) -> Option<String> {
+        let position = self.tasks.position(&task_id)?;
+        let task = &self.tasks[position];
+        if task.status == TaskStatus::Failed {
+            return Some(format!(
+                "a subtask failed: {}",
+                Trouble::message(task.detail.as_deref().unwrap_or_default())
+            ));
+        }
+        let failed =
+            self.failures.tools.iter().find_map(|(tool, failures)| {
+                Some(format!("`{tool}`: {}", failures.by_task.get(&position)?.1))
+            });
+        failed.or_else(|| {
+            let unsent = self.calls.of_task(task_id).find(|call| {
+                matches!(call.state, CallState::Denied | CallState::Drafted)
+                    && self.calls.position(call.call_id) >= self.failures.redone_at.get(&position).copied()
+            })?;
+            Some(format!("`{}` was {}, and not sent", unsent.tool, unsent.state))
+        })
     }
 }

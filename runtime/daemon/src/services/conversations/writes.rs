@@ -1,0 +1,78 @@
+//! Stores the writes that a turn shares with the later turns of its conversation.
+
+use std::sync::Arc;
+
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::TenantId;
+use anthill_contracts::ports::clock::Clock;
+use anthill_contracts::ports::store::{JobRow, JobStatus, StoreError};
+use anthill_supervisors::conversation::Turn;
+use anthill_supervisors::lead::machine::TurnWrites;
+use anthill_supervisors::lead::turns::TurnWritesSource;
+
+use super::log::{Address, LOGS, Logs};
+use super::{ConversationService, TICK};
+use crate::boot::mcp::client::OpenControl;
+use crate::services::rows;
+
+/// Most conversations have no such row, and a page reads beyond the last one.
+const PAGE_ROWS: usize = 4;
+
+fn prefix(address: &Address) -> String {
+    format!("{}/w/", address.id)
+}
+
+impl ConversationService {
+    /// Stores the shared writes of a turn that has ended. Repeating it changes nothing, unless an interrupt has arrived meanwhile.
+    pub(super) async fn store_writes(
+        &self,
+        address: &Address,
+        turn: &Turn,
+        job: &JobRow,
+    ) -> Result<(), UserError> {
+        if job.effects.done + job.effects.in_doubt == 0 {
+            return Ok(());
+        }
+        let is_interrupted = turn.stop.is_some() || job.status != JobStatus::Succeeded;
+        let shared = self.node.turn_writes(job, is_interrupted).await?;
+        if !shared.writes.is_empty() {
+            let name = format!("{}{:020}/{is_interrupted}", prefix(address), turn.seq);
+            self.logs.save(address, name, 0, &(turn.seq, shared)).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the function by which a node's leads read them.
+pub(crate) fn source(open: OpenControl, clock: Arc<dyn Clock>) -> TurnWritesSource {
+    Arc::new(move |tenant, key| {
+        let logs = open().map(|control| Logs::new(control, Arc::clone(&clock)));
+        Box::pin(async move {
+            let logs = logs.map_err(|detail| StoreError::Invalid { detail })?;
+            loop {
+                match load(&logs, &tenant, &key).await {
+                    // A job waits through an outage of the database.
+                    Err(StoreError::Unavailable { .. }) => tokio::time::sleep(TICK).await,
+                    turns => return Ok(turns?),
+                }
+            }
+        })
+    })
+}
+
+async fn load(logs: &Logs, tenant: &TenantId, key: &str) -> Result<Vec<TurnWrites>, StoreError> {
+    let Some(address) = logs.head(tenant, key).await?.1 else {
+        return Ok(Vec::new());
+    };
+    let mut turns: Vec<(u64, TurnWrites)> = Vec::new();
+    for row in rows::in_pages(&*logs.control, LOGS, &prefix(&address), PAGE_ROWS).await? {
+        turns.push(logs.decode(row).await?);
+    }
+    if turns.iter().any(|(_, turn)| turn.is_interrupted) {
+        let last_completed = logs.open(address).await?.state.last_completed;
+        for (seq, turn) in &mut turns {
+            turn.is_interrupted &= *seq > last_completed;
+        }
+    }
+    Ok(turns.into_iter().map(|(_, turn)| turn).collect())
+}

@@ -1,0 +1,16 @@
+//! The uploads that journaled paths name.
+
+use super::*;
+
+#[test]
+fn the_upload_of_a_table_is_found_in_the_paths_of_all_releases() {
+    let hex = "ab".repeat(32);
+    for path in ["#", "b3:#", "default/#/t.csv", "upload/b3:#/t.csv", "t.csv"] {
+        let spec = serde_json::json!({ "name": "t", "goal": "", "rows": path.replace('#', &hex) });
+        let found = upload_of_table(&serde_json::from_value(spec).expect("a job"));
+        assert_eq!(
+            found.map(|key| key.digest.to_string()),
+            path.contains('#').then(|| format!("b3:{hex}"))
+        );
+    }
+}

@@ -1,0 +1,129 @@
+//! The provenance of data that does not name its own source: a recall comes from an end user or a call, and a reflection from a recall.
+//!
+//! A recall is known by the job ID of its receipt, which the lessons that it teaches also carry.
+
+use std::collections::BTreeSet;
+
+use anthill_contracts::digest::Blob;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::{JobId, ReceiptId, TenantId};
+use anthill_contracts::knowledge::external::ReceiptToken;
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore};
+use anthill_contracts::ports::erasure::ErasureSubject;
+use anthill_contracts::ports::model::ModelReply;
+use anthill_contracts::ports::store::StoreError;
+
+use super::{Collector, ago};
+use crate::services::rows;
+
+/// Older nodes expect a list of strings in each row of this space, and ignore a row that is not named after a job.
+const SPACE: ControlSpace = ControlSpace::Teachers;
+const PREFIX: &str = "link/";
+
+/// States that a recall or a job is erased with its source.
+pub(crate) struct Link {
+    pub(super) tenant: TenantId,
+    /// The pseudonym of an [`ErasureSubject`].
+    pub(super) source: String,
+    pub(super) target: JobId,
+    at: Timestamp,
+}
+
+impl Link {
+    pub(crate) fn new(tenant: TenantId, source: &ErasureSubject, target: JobId, at: Timestamp) -> Self {
+        // Rounded up to the hour, so that the calls of a conversation share a row.
+        let at = Timestamp(at.0.next_multiple_of(3_600_000));
+        Self {
+            tenant,
+            source: source.pseudonym(),
+            target,
+            at,
+        }
+    }
+
+    pub(crate) async fn save(&self, control: &dyn ControlStore) -> Result<(), StoreError> {
+        rows::save(control, SPACE, (&self.name(), 0), &[""; 0])
+            .await
+            .map(drop)
+    }
+
+    pub(super) async fn remove(&self, control: &dyn ControlStore) -> Result<(), StoreError> {
+        control.remove(SPACE, self.name(), 1).await.map(drop)
+    }
+
+    pub(super) async fn all(control: &dyn ControlStore) -> Result<Vec<Self>, StoreError> {
+        Ok(rows::with_prefix(control, SPACE, PREFIX)
+            .await?
+            .iter()
+            .filter_map(Self::of_row)
+            .collect())
+    }
+
+    pub(super) fn source_job(&self) -> Option<JobId> {
+        self.source.parse().ok()
+    }
+
+    fn name(&self) -> String {
+        format!(
+            "{PREFIX}{}/{}/{}/{}",
+            self.tenant, self.source, self.target, self.at.0
+        )
+    }
+
+    fn of_row(row: &ControlRow) -> Option<Self> {
+        let mut parts = row.name.split('/').skip(1);
+        Some(Self {
+            tenant: parts.next()?.parse().ok()?,
+            source: parts.next()?.to_owned(),
+            target: parts.next()?.parse().ok()?,
+            at: Timestamp(parts.next()?.parse().ok()?),
+        })
+    }
+}
+
+/// Returns the receipt that is the ID of a recorded response of the model endpoint.
+pub(crate) fn receipt_in(reply: &Blob) -> Option<ReceiptId> {
+    let reply: ModelReply = serde_json::from_slice(reply.bytes()).ok()?;
+    let body: serde_json::Value = serde_json::from_str(&reply.raw?.body).ok()?;
+    Some(body["id"].as_str()?.parse::<ReceiptToken>().ok()?.id)
+}
+
+impl Collector {
+    /// Removes the links that no longer lead to a receipt, a job or a lesson.
+    pub(super) async fn collect_links(&self, teachers: &BTreeSet<JobId>) -> Result<(), UserError> {
+        let control = &*self.arguments.control;
+        let expired_before = ago(self.arguments.clock.now(), self.arguments.keep_receipts);
+        let links = Link::all(control).await?;
+        let sources: BTreeSet<JobId> = links.iter().filter_map(Link::source_job).collect();
+        for link in links.iter().filter(|link| link.at < expired_before) {
+            let target = link.target;
+            if !teachers.contains(&target)
+                && !sources.contains(&target)
+                && self.arguments.store.job(target).await?.is_none()
+            {
+                link.remove(control).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the recalls in the recorded responses of these calls. Earlier releases stored no other link.
+    pub(super) async fn recorded_recalls(&self, calls: Vec<JobId>) -> Result<Vec<JobId>, StoreError> {
+        let store = &self.arguments.store;
+        let mut recalls = Vec::new();
+        for job_id in calls {
+            let reading = async {
+                let Some(step) = store.steps(job_id).await?.pop() else {
+                    return Ok(None);
+                };
+                store.blob(step.answer).await.map(|reply| receipt_in(&reply))
+            };
+            match reading.await {
+                Err(StoreError::Corrupt { .. }) => {}
+                receipt => recalls.extend(receipt?.map(JobId::external)),
+            }
+        }
+        Ok(recalls)
+    }
+}

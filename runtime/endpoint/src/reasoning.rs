@@ -1,0 +1,126 @@
+//! The keys under which a response's reasoning is stored, so that it returns only to the conversation that produced it.
+//!
+//! A key covers the end user and the response's first tool call. A random call ID proves that the client got that response. Some servers
+//! number their calls instead, and then the key also covers everything that the model had read.
+
+use std::collections::BTreeSet;
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::ports::model::{ModelReply, RawRequest};
+use anthill_contracts::ports::tool::ToolCall;
+use serde_json::Value;
+
+use crate::json::Object;
+use crate::references::{first_call, name_of_call};
+use crate::request::{end_users, own_items};
+
+/// Fields that clients move or rewrite between the requests of one conversation.
+const UNSTABLE_FIELDS: [&str; 5] = ["cache_control", "prompt_cache_breakpoint", "type", "id", "status"];
+
+/// Returns the key of a reply's reasoning, if it has any.
+pub fn key_of(request: &RawRequest, reply: &ModelReply) -> Option<Digest> {
+    let call = reply.tool_calls.first().filter(|_| reply.state.is_some())?;
+    Some(ReasoningKeys::new(request).of(call, usize::MAX))
+}
+
+/// Returns the first tool call of each item that has one, with the item's position, newest first.
+pub fn turns_with_calls(request: &RawRequest) -> impl Iterator<Item = (usize, ToolCall)> + Send {
+    let items = request
+        .conversation()
+        .iter()
+        .enumerate()
+        .rev()
+        .filter(|_| request.api.generates());
+    items.filter_map(|(position, item)| Some((position, first_call(request.api, &Object::of(item))?)))
+}
+
+/// Computes the keys of one request's turns.
+pub struct ReasoningKeys<'a> {
+    request: &'a RawRequest,
+    /// For each position, the hash of the conversation up to the last input before it.
+    prefixes: Option<Vec<Digest>>,
+}
+
+impl<'a> ReasoningKeys<'a> {
+    /// The conversation is hashed only when a key needs it.
+    pub const fn new(request: &'a RawRequest) -> Self {
+        Self {
+            request,
+            prefixes: None,
+        }
+    }
+
+    /// Returns the key of the call at a position. One beyond the end stands for the response.
+    pub fn of(&mut self, call: &ToolCall, position: usize) -> Digest {
+        let mut key = name_of_call(&call.call, &call.tool, &call.args);
+        for user in end_users(self.request) {
+            key = extended(key, user.as_bytes());
+        }
+        if has_random_id(call) {
+            return key;
+        }
+        let prefixes = self.prefixes.get_or_insert_with(|| prefixes(self.request));
+        extended(key, prefixes[position.min(prefixes.len() - 1)].as_bytes())
+    }
+}
+
+/// Whether no other conversation can have a call with this ID.
+pub fn has_random_id(call: &ToolCall) -> bool {
+    let id = call.call.replace(&call.tool, "");
+    let mut words = id.split(|letter: char| !letter.is_ascii_alphanumeric());
+    words.any(|word| word.len() >= 16 && word.bytes().collect::<BTreeSet<_>>().len() >= 6)
+}
+
+fn prefixes(request: &RawRequest) -> Vec<Digest> {
+    let fields = Object::of(&request.fields);
+    let mut hash = ["system", "instructions"]
+        .into_iter()
+        .fold(Digest::of(&[]), |hash, name| {
+            with_content(hash, &fields.read(name))
+        });
+    let mut prefixes = vec![hash];
+    for text in request
+        .resolved
+        .items
+        .clone()
+        .unwrap_or_else(|| own_items(request))
+    {
+        let item = serde_json::from_str(&text).unwrap_or(Value::String(text));
+        // A system prompt counts the same in every protocol.
+        hash = with_content(
+            hash,
+            if item["role"] == "system" {
+                &item["content"]
+            } else {
+                &item
+            },
+        );
+        let is_output = item["role"] == "assistant"
+            || item["type"]
+                .as_str()
+                .is_some_and(|kind| kind == "reasoning" || kind.ends_with("_call"));
+        prefixes.push(if is_output {
+            prefixes[prefixes.len() - 1]
+        } else {
+            hash
+        });
+    }
+    prefixes
+}
+
+/// Adds only the values to a hash, so a text is the same as a list with one text part.
+fn with_content(hash: Digest, value: &Value) -> Digest {
+    match value {
+        Value::Null => hash,
+        Value::Array(items) => items.iter().fold(hash, with_content),
+        Value::Object(fields) => fields
+            .iter()
+            .filter(|(name, _)| !UNSTABLE_FIELDS.contains(&name.as_str()))
+            .fold(hash, |hash, (_, field)| with_content(hash, field)),
+        scalar => extended(hash, scalar.to_string().as_bytes()),
+    }
+}
+
+fn extended(hash: Digest, bytes: &[u8]) -> Digest {
+    Digest::of_parts([hash.as_bytes().as_slice(), bytes])
+}

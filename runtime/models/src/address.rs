@@ -1,0 +1,52 @@
+//! Compares the server that a worker's agent has addressed with the URLs of providers.
+
+use std::net::IpAddr;
+
+use reqwest::Url;
+
+/// Top-level domains that only private networks have.
+const PRIVATE_DOMAINS: [&str; 7] = ["localhost", "local", "internal", "lan", "corp", "svc", "arpa"];
+
+/// The names under which frameworks know local servers.
+const LOCAL_SERVERS: [&str; 6] = ["ollama", "llamacpp", "lmstudio", "vllm", "localai", "localhost"];
+
+fn parse(address: &str) -> Option<Url> {
+    Url::parse(&format!("any://{address}")).ok()
+}
+
+fn ip_of(url: &Url) -> Option<IpAddr> {
+    url.host_str()?.trim_matches(['[', ']']).parse().ok()
+}
+
+/// Whether a host with an optional port, or a framework's name for a provider, means a local server.
+pub fn is_local(address: &str) -> bool {
+    if let Some(name) = address.strip_suffix(".anthill.invalid") {
+        return LOCAL_SERVERS
+            .iter()
+            .any(|server| name.replace('-', "").contains(server));
+    }
+    !address.is_empty() && parse(address).is_some_and(|url| !is_hosted(&url))
+}
+
+/// Whether a URL has a public domain name and a standard port, as those of all hosted providers have.
+pub(crate) fn is_hosted(url: &Url) -> bool {
+    let domain = url.host_str().and_then(|host| host.rsplit_once('.'));
+    ip_of(url).is_none()
+        && matches!(url.port(), None | Some(443))
+        && domain.is_some_and(|(_, top)| !PRIVATE_DOMAINS.contains(&top))
+}
+
+/// Whether a URL is at an address. One without a port matches any, because older SDKs send none.
+pub(crate) fn matches(address: &str, url: &Url) -> bool {
+    let is_loopback =
+        |url: &Url| url.host_str() == Some("localhost") || ip_of(url).is_some_and(|ip| ip.is_loopback());
+    parse(address).is_some_and(|own| {
+        (own.host_str() == url.host_str() || is_loopback(&own) && is_loopback(url))
+            && own
+                .port()
+                .is_none_or(|port| Some(port) == url.port_or_known_default())
+    })
+}
+
+#[cfg(test)]
+mod tests;

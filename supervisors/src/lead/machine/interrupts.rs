@@ -1,0 +1,37 @@
+//! An interrupted turn lets its writes in flight end, and starts no others.
+
+use anthill_actors::dispatch::CallOrder;
+use anthill_contracts::job::call::CallState;
+
+use super::dispatch::Pending;
+use super::ending::Closing;
+use super::{Bugs, Lead};
+
+/// How long an interrupted agent waits before it asks for its write again.
+const CANCEL_WAIT_MS: u64 = 250;
+
+impl<B: Bugs> Lead<B> {
+    /// Whether a call is a new write of an interrupted turn. If so, its agent has been told to wait.
+    pub(super) fn awaits_cancel(&mut self, call: &Pending<'_>) -> bool {
+        let waits = self.is_interrupted && call.effect().writes() && !self.has_open_write(call.from.task_id);
+        if waits {
+            self.order(call.from, CallOrder::Wait(CANCEL_WAIT_MS));
+        }
+        waits
+    }
+
+    /// Cancels an interrupted turn whose last write has ended, before it pays for another model call.
+    pub(super) fn cancel_if_interrupted(&mut self) {
+        if self.is_interrupted
+            && self
+                .record
+                .job
+                .calls
+                .entries()
+                .iter()
+                .all(|entry| entry.state != CallState::Prepared)
+        {
+            self.close(Closing::Cancel);
+        }
+    }
+}

@@ -1,0 +1,227 @@
+//! The writes of a task and all its subtasks as one ordered history, so that a team writes as a single agent would.
+
+use anthill_actors::worker::DoneWrite;
+use anthill_contracts::id::TaskId;
+use anthill_contracts::job::call::CallState;
+use anthill_contracts::job::state::LedgerEntry;
+use anthill_contracts::job::step::StepKind;
+use anthill_contracts::job::task::TaskStatus;
+use anthill_contracts::ports::tool::Repeats;
+
+use super::dispatch::Pending;
+use super::history::{calls_beside, has_outcome};
+use super::parts::{calls_below, is_unsettled, lineage, root_of};
+use super::relays::callers;
+use super::{Bugs, Lead};
+
+/// The work that a step belongs to, as seen from a running task of the same tree.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Relation {
+    /// Work that came before the task, or that it has done or delegated itself.
+    Preceding,
+    /// Work that may overlap with the task.
+    Parallel,
+    /// An earlier round of a model, which still remembers it.
+    EarlierRound,
+    /// An attempt that was given up, and that the task may be redoing.
+    Abandoned,
+    /// One of the task's own subtasks, which has failed.
+    FailedBelow,
+}
+
+impl Relation {
+    const fn is_current(self) -> bool {
+        matches!(self, Self::Preceding | Self::Parallel)
+    }
+}
+
+impl<B: Bugs> Lead<B> {
+    /// Relates the step `seq` of `author` to a task, by where their lineages meet.
+    fn relation(&self, task_id: TaskId, author: TaskId, seq: u32) -> Relation {
+        let job = &*self.record.job;
+        let Some(common) =
+            lineage(job, task_id).find(|own| lineage(job, author).any(|theirs| theirs == *own))
+        else {
+            return Relation::Parallel;
+        };
+        let branch_of = |task_id| {
+            let branch = lineage(job, task_id)
+                .take_while(|above| *above != common)
+                .last()?;
+            Some((&job.tasks[&branch], job.delegation(branch)?))
+        };
+        let theirs = branch_of(author);
+        let step = theirs.map_or(seq as usize, |(_, delegation)| delegation.parent_steps);
+        let is_earlier_run = step < self.run_start(common) as usize;
+        if theirs.map_or_else(
+            || step < job.tasks[&common].base().steps,
+            |(_, delegation)| delegation.is_abandoned,
+        ) || is_earlier_run && !self.is_model(common)
+        {
+            return Relation::Abandoned;
+        }
+        if is_earlier_run {
+            return Relation::EarlierRound;
+        }
+        let Some((branch, _)) = theirs else {
+            return Relation::Preceding;
+        };
+        if let Some(relation) = self.relation_in_child(task_id, author) {
+            return relation;
+        }
+        let has_failed = branch.status == TaskStatus::Failed;
+        match branch_of(task_id) {
+            Some((_, own)) if own.parent_steps <= step => Relation::Parallel,
+            Some(_) if has_failed => Relation::Abandoned,
+            None if has_failed => Relation::FailedBelow,
+            _ => Relation::Preceding,
+        }
+    }
+
+    /// Relates two relay tasks of one child job, of whose callers the parent knows only the lineages and runs.
+    fn relation_in_child(&self, relay: TaskId, author: TaskId) -> Option<Relation> {
+        let job = &*self.record.job;
+        let (depth, is_same_run) = callers(job, relay)
+            .enumerate()
+            .find_map(|(own_depth, (own, run))| {
+                let (depth, (_, theirs)) = callers(job, author)
+                    .enumerate()
+                    .find(|(_, (caller, _))| *caller == own)?;
+                Some(([own_depth, depth], run == theirs))
+            })?;
+        Some(match depth {
+            [0, 0] => Relation::EarlierRound,
+            _ if !is_same_run => Relation::Abandoned,
+            [0, _] | [_, 0] => Relation::Preceding,
+            _ if job.tasks[&author].status.is_terminal() => Relation::Preceding,
+            _ => Relation::Parallel,
+        })
+    }
+
+    fn relation_of(&self, task_id: TaskId, entry: &LedgerEntry) -> Relation {
+        match self.relation(task_id, entry.task_id, entry.seq) {
+            // Its task has started over between the write and its step.
+            Relation::Preceding
+                if entry.is_earlier
+                    && lineage(&self.record.job, task_id).any(|above| above == entry.task_id) =>
+            {
+                Relation::Abandoned
+            }
+            relation => relation,
+        }
+    }
+
+    /// Returns the writes that the current work of a task's tree has made or replayed, oldest first.
+    fn current_writes(&self, task_id: TaskId) -> Vec<(&LedgerEntry, Relation)> {
+        let job = &*self.record.job;
+        let writes = calls_below(job, root_of(job, task_id))
+            .filter(|entry| has_outcome(entry) || entry.state == CallState::Replayed);
+        let mut writes: Vec<_> = writes
+            .map(|entry| (entry, self.relation_of(task_id, entry)))
+            .filter(|(_, relation)| relation.is_current())
+            .collect();
+        writes.sort_by_key(|(entry, _)| job.calls.position(entry.call_id));
+        writes
+    }
+
+    /// Whether another task's write no longer answers an equal call: the current work has made or replayed it, and either a different
+    /// write has followed or the tool is repeatable.
+    pub(super) fn is_superseded(&self, task_id: TaskId, write: &LedgerEntry) -> bool {
+        let current = self.current_writes(task_id);
+        let is_same = |entry: &LedgerEntry| entry.replays.unwrap_or(entry.call_id) == write.call_id;
+        let Some(last) = current
+            .iter()
+            .rposition(|(entry, _)| entry.task_id != task_id && is_same(entry))
+        else {
+            return false;
+        };
+        // Parallel tasks have no order, so only another call of the same tool can have reversed their write.
+        let follows = |(entry, relation): &(&LedgerEntry, Relation)| {
+            *relation == Relation::Preceding
+                && !is_same(entry)
+                && (current[last].1 == Relation::Preceding || entry.tool == write.tool)
+        };
+        // The writes of a subtask that failed later are still in effect.
+        let job = &*self.record.job;
+        let is_later = |entry: &LedgerEntry| {
+            entry.is_in_effect()
+                && job.calls.position(entry.call_id) > job.calls.position(current[last].0.call_id)
+        };
+        calls_beside(job, task_id)
+            .any(|entry| is_later(entry) && !self.relation_of(task_id, entry).is_current())
+            || self
+                .roles
+                .own_tools()
+                .tools
+                .get(&write.tool)
+                .is_some_and(|tool| tool.repeats == Repeats::Allowed)
+            || current[last + 1..].iter().any(follows)
+    }
+
+    /// Returns the reason why a new write may repeat, in other words, one that another task made in an abandoned attempt.
+    pub(super) fn doubt_in_tree(&self, call: &Pending<'_>) -> Option<&'static str> {
+        let job = &*self.record.job;
+        let task_id = call.from.task_id;
+        let mut abandoned = calls_beside(job, task_id)
+            .filter(|entry| {
+                entry.tool == call.intent.call.tool
+                    && entry.once.is_none()
+                    && (entry.is_in_effect() || is_unsettled(entry))
+                    && matches!(
+                        self.relation_of(task_id, entry),
+                        Relation::Abandoned | Relation::FailedBelow
+                    )
+            })
+            .peekable();
+        // A program repeats its arguments exactly.
+        abandoned
+            .peek()
+            .filter(|_| lineage(job, task_id).any(|above| self.is_model(above)))?;
+        let current = self.current_writes(task_id);
+        abandoned
+            .any(|write| {
+                // Without a restart, the team is more likely to be going on with other work, so a person is asked once.
+                let has_failed = lineage(job, write.task_id)
+                    .any(|above| job.tasks[&above].status == TaskStatus::Failed)
+                    && lineage(job, write.task_id)
+                        .filter_map(|above| job.delegation(above))
+                        .all(|delegation| !delegation.is_abandoned);
+                let is_approved = |entry: &LedgerEntry| {
+                    entry.tool == write.tool && entry.approval.is_some() && entry.sent_at > write.sent_at
+                };
+                !current.iter().any(|(entry, _)| {
+                    entry.replays == Some(write.call_id) || has_failed && is_approved(entry)
+                })
+            })
+            .then_some("an earlier attempt of this team has called this tool, perhaps for the same purpose")
+    }
+
+    /// Returns the writes of other tasks that a task may be redoing.
+    pub(super) fn abandoned_writes(&self, task_id: TaskId) -> impl Iterator<Item = &LedgerEntry> {
+        let job = &*self.record.job;
+        let others = (job.calls.writes() > 0 && !self.roles.is_v1()).then(|| calls_beside(job, task_id));
+        others.into_iter().flatten().filter(move |entry| {
+            has_outcome(entry) && self.relation_of(task_id, entry) == Relation::Abandoned
+        })
+    }
+
+    /// The same in a child job, whose writes are in its parent's ledger and in its own steps.
+    pub(super) fn abandoned_relayed_writes(&self, task_id: TaskId) -> impl Iterator<Item = DoneWrite> {
+        let job = &*self.record.job;
+        let writers = job.waits.relayed_writes.keys().filter(|_| !self.roles.is_v1());
+        let steps =
+            writers.flat_map(|writer| job.tasks[writer].steps.iter().map(move |step| (*writer, step)));
+        steps.filter_map(move |(writer, step)| {
+            let StepKind::Tool { tool, ok: true, .. } = &step.kind else {
+                return None;
+            };
+            let is_write = self.roles.own_tools().tools.get(tool)?.effect.writes();
+            (is_write && self.relation(task_id, writer, step.seq) == Relation::Abandoned).then(|| DoneWrite {
+                tool: tool.clone(),
+                arguments: step.request,
+                result: Some(step.answer),
+                is_step: true,
+            })
+        })
+    }
+}
