@@ -97,7 +97,7 @@ fn flaw(line: &str) -> Option<clap::Error> {
         }
     });
     let typed = ["anthill"].into_iter().chain(words).map(OsString::from);
-    let error = anthill::commands::parse(typed).err()?;
+    let error = anthill::commands::Invocation::parse(typed).err()?;
     let wrong = [ContextKind::InvalidValue, ContextKind::InvalidSubcommand];
     let stands_for_another = wrong.into_iter().any(|kind| match error.get(kind) {
         Some(ContextValue::String(word)) => word

@@ -8,3 +8,20 @@ mod newer;
 mod prompts;
 mod surface;
 mod upgrade;
+
+#[test]
+fn a_program_can_still_match_the_approval_commands_exhaustively() {
+    use anthill::commands::ApprovalCommand::{Approve, Deny, List, Show};
+
+    let words = ["anthill", "approval", "show", "one", "--json"];
+    let arguments = anthill::commands::parse(words.map(Into::into)).expect("a command");
+    let anthill::commands::Command::Approval(command) = arguments.command else {
+        panic!("another command");
+    };
+    let id = match command {
+        List { .. } => None,
+        Show { id } | Approve { id, .. } | Deny { id, .. } => Some(id),
+    };
+    assert_eq!(id.as_deref(), Some("one"));
+    assert!(arguments.common.json);
+}

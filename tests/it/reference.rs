@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anthill_contracts::{alerts, codes};
 use anthill_kit::cli::golden;
-use clap::{Arg, Command, CommandFactory as _};
+use clap::{Arg, Command};
 
 use crate::cli::workplace;
 use crate::manual::read;
@@ -77,7 +77,7 @@ fn describe(command: &Command, name: &str, page: &mut String) {
 
 #[test]
 fn the_cli_page_is_current() {
-    let mut root = anthill::commands::Arguments::command();
+    let mut root = anthill::commands::Invocation::definition();
     root.build();
     let mut page =
         "# Command line\n\nThe options listed under `anthill` apply to every command.\n\n".to_owned();

@@ -21,6 +21,7 @@ mod gc;
 mod groups;
 mod hold;
 mod init;
+mod invocation;
 mod job;
 mod key;
 mod knowledge;
@@ -54,9 +55,7 @@ use anthill_contracts::id::{JobId, ModelName, TenantId};
 use anthill_contracts::job::posted::Cursor;
 use anthill_contracts::job::table::TableFormat;
 use anthill_contracts::ports::store::JobStatus;
-use clap::error::ErrorKind;
-use clap::parser::ValueSource;
-use clap::{ArgMatches, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
+use clap::{Args, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 use indicatif::MultiProgress;
 
@@ -74,6 +73,7 @@ pub use effect::EffectCommand;
 pub use erase::EraseArguments;
 pub use hold::HoldCommand;
 pub use init::Template;
+pub use invocation::{Invocation, parse};
 pub use key::KeyCommand;
 pub use knowledge::KnowledgeCommand;
 pub use migrate::MigrateArguments;
@@ -1105,63 +1105,6 @@ impl From<StateFilter> for JobStatus {
             StateFilter::Cancelled => Self::Cancelled,
         }
     }
-}
-
-/// Reads a command line. A variable that is set to nothing counts as unset, whatever its flag takes.
-pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Arguments, clap::Error> {
-    let command = groups::grouped(Arguments::command()).mut_args(|argument| {
-        let is_empty = argument.get_env().is_some_and(config::is_set_to_nothing);
-        if is_empty {
-            argument.env(None::<&str>)
-        } else {
-            argument
-        }
-    });
-    let mut words: Vec<OsString> = arguments.into_iter().collect();
-    if words.len() == 1 {
-        // clap counts a variable such as `ANTHILL_CONFIG` as an argument, and would report a missing command.
-        words.push("-h".into());
-    }
-    let program = words.first().cloned().unwrap_or_default();
-    let matches = command.try_get_matches_from(words)?;
-    demand_use_of_server(&matches)?;
-    let mut arguments = Arguments::from_arg_matches(&matches)?;
-    arguments.common.program = program;
-    arguments.common.asks_server = types_server(&matches);
-    if arguments.common.server.as_deref() == Some("") {
-        // A bare `--server` names no address, so it does not override the variable.
-        let variable = config::environment().remove("ANTHILL_SERVER");
-        arguments.common.server = variable.and_then(|address| address.into_string().ok());
-    }
-    let is_typed = matches.value_source("policy") == Some(ValueSource::CommandLine);
-    arguments.common.typed_policy = arguments.common.policy.clone().filter(|_| is_typed);
-    Ok(arguments)
-}
-
-fn types_server(matches: &ArgMatches) -> bool {
-    matches.value_source("server") == Some(ValueSource::CommandLine)
-}
-
-/// Refuses `--server` where a command would pass over it and look at this machine. In the environment it stands for all
-/// commands, and for those that can use it. The doctor looks at the one or at the other, as it is typed.
-fn demand_use_of_server(matches: &ArgMatches) -> Result<(), clap::Error> {
-    let Some((name, below)) = matches.subcommand() else {
-        return Ok(());
-    };
-    let words = below.subcommand_name().map(|verb| format!("{name} {verb}"));
-    let words = words.as_deref().unwrap_or(name);
-    if !types_server(matches) || name == "doctor" || call::takes_server(words) {
-        return Ok(());
-    }
-    let remedy = match name {
-        "backup" | "restore" => "; it works on the local data directory, so run it on the daemon's machine",
-        _ => "",
-    };
-    let message = format!(
-        "`{words}` only runs locally and does not accept `{}`{remedy}",
-        call::SERVER
-    );
-    Err(Arguments::command().error(ErrorKind::ArgumentConflict, message))
 }
 
 /// Carries a command out and answers with the program's exit code.

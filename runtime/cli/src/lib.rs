@@ -126,13 +126,13 @@ fn flushed(exit: u8) -> Result<u8, Failure> {
 fn perform(arguments: Vec<OsString>) -> (Result<u8, Failure>, (bool, Call)) {
     let json_wanted = arguments.iter().skip(1).any(|argument| argument == "--json");
     let typed = Call::typed(&arguments);
-    match commands::parse(arguments) {
+    match commands::Invocation::parse(arguments) {
         Ok(arguments) => {
             let (json, call) = (arguments.common.json, arguments.common.call());
             let mut console = Console::standard(json);
             let is_unconfigured =
                 arguments.common.config.is_none() && arguments.common.named_server().is_none();
-            let ended = commands::perform(arguments, &mut console).map_err(|failure| match failure {
+            let ended = arguments.perform(&mut console).map_err(|failure| match failure {
                 Failure::UserError(problem) if is_unconfigured => unloaded_config::named_in(problem).into(),
                 other => other,
             });

@@ -16,7 +16,7 @@ use crate::edit::{self, Assignment};
 use crate::view::{self, exact};
 use crate::{tables, words};
 
-mod bulk;
+pub(super) mod bulk;
 
 /// `anthill approval`.
 #[derive(Debug, Subcommand)]
@@ -64,17 +64,6 @@ pub enum ApprovalCommand {
         #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
         because: String,
     },
-    /// Approve all waiting calls of one tool in a job, after showing their number and a sample
-    ApproveAll(bulk::CallSelection),
-    /// Deny all waiting calls of one tool in a job, after showing their number and a sample
-    DenyAll {
-        /// The calls
-        #[command(flatten)]
-        calls: bulk::CallSelection,
-        /// Reason for the denial; passed to the agents
-        #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
-        because: String,
-    },
 }
 
 /// Runs one of the commands.
@@ -88,10 +77,6 @@ pub(super) fn perform(
             let state = (!all).then_some(CallState::Waiting);
             let calls = calls::list(common, job.as_deref(), state, |row| row.approval.is_some())?;
             list(&calls, console)
-        }
-        ApprovalCommand::ApproveAll(calls) => bulk::answer(common, &calls, &Verdict::Approve, console),
-        ApprovalCommand::DenyAll { calls, because } => {
-            bulk::answer(common, &calls, &Verdict::Deny(because), console)
         }
         ApprovalCommand::Show { id } => calls::show(common, &id, ApprovalId::PREFIX, console),
         ApprovalCommand::Approve { id, args, set } => {

@@ -4,7 +4,8 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::call::{CallState, Verdict};
 use anthill_contracts::ports::calls::CallView;
-use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, Subcommand};
 use serde_json::json;
 
 use crate::call_answer::{CallAnswer, submit_all};
@@ -17,9 +18,33 @@ use crate::{blocking, words};
 
 const SAMPLE_CALLS: usize = 5;
 
+#[derive(Debug, Subcommand)]
+pub(crate) enum BulkCommand {
+    /// Approve all waiting calls of one tool in a job, after showing their number and a sample
+    ApproveAll(CallSelection),
+    /// Deny all waiting calls of one tool in a job, after showing their number and a sample
+    DenyAll {
+        /// The calls
+        #[command(flatten)]
+        calls: CallSelection,
+        /// Reason for the denial; passed to the agents
+        #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
+        because: String,
+    },
+}
+
+impl BulkCommand {
+    pub(crate) fn perform(self, common: &Common, console: &mut Console) -> Result<u8, Failure> {
+        match self {
+            Self::ApproveAll(calls) => answer(common, &calls, &Verdict::Approve, console),
+            Self::DenyAll { calls, because } => answer(common, &calls, &Verdict::Deny(because), console),
+        }
+    }
+}
+
 /// The calls to answer.
 #[derive(Debug, Args)]
-pub struct CallSelection {
+pub(crate) struct CallSelection {
     /// Job ID, ID prefix, or name
     #[arg(long, value_name = "JOB")]
     job: String,
@@ -31,7 +56,7 @@ pub struct CallSelection {
     confirm: Option<usize>,
 }
 
-pub(super) fn answer(
+fn answer(
     common: &Common,
     selection: &CallSelection,
     verdict: &Verdict,

@@ -1,0 +1,133 @@
+//! Parses a command line.
+//!
+//! Programs may match [`Command`] and the enums below it exhaustively, so those cannot gain variants. New commands go into `Action`.
+
+use std::ffi::OsString;
+
+use clap::error::ErrorKind;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Subcommand as _};
+
+use super::approval::bulk::BulkCommand;
+use super::{Arguments, Command, Common, groups};
+use crate::console::{Console, Failure};
+use crate::{call, config};
+
+/// A parsed command line with any command, including those that [`Arguments`] cannot hold.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Invocation {
+    /// The global options.
+    pub common: Common,
+    action: Action,
+}
+
+#[derive(Debug)]
+enum Action {
+    Public(Box<Command>),
+    BulkApproval(BulkCommand),
+}
+
+impl Invocation {
+    /// Returns the definition of all commands.
+    pub fn definition() -> clap::Command {
+        Arguments::command().mut_subcommands(|command| match command.get_name() {
+            "approval" => BulkCommand::augment_subcommands(command),
+            _ => command,
+        })
+    }
+
+    /// Parses a command line that starts with the program's name.
+    pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Self, clap::Error> {
+        let (common, matches) = read(Self::definition(), arguments)?;
+        let action = match matches.subcommand() {
+            Some(("approval", below)) if below.subcommand_name().is_some_and(BulkCommand::has_subcommand) => {
+                Action::BulkApproval(BulkCommand::from_arg_matches(below)?)
+            }
+            _ => Action::Public(Box::new(Command::from_arg_matches(&matches)?)),
+        };
+        Ok(Self { common, action })
+    }
+
+    /// Runs the command, and returns the program's exit code.
+    pub fn perform(self, console: &mut Console) -> Result<u8, Failure> {
+        let common = self.common;
+        match self.action {
+            Action::Public(command) => super::perform(
+                Arguments {
+                    common,
+                    command: *command,
+                },
+                console,
+            ),
+            Action::BulkApproval(command) => command.perform(&common, console),
+        }
+    }
+}
+
+/// Parses a command line whose command is in [`Command`]. [`Invocation::parse`] accepts all commands.
+pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Arguments, clap::Error> {
+    let (common, matches) = read(Arguments::command(), arguments)?;
+    let command = Command::from_arg_matches(&matches)?;
+    Ok(Arguments { common, command })
+}
+
+/// Reads a command line. A variable that is set to nothing counts as unset, whatever its flag takes.
+fn read(
+    definition: clap::Command,
+    arguments: impl IntoIterator<Item = OsString>,
+) -> Result<(Common, ArgMatches), clap::Error> {
+    let command = groups::grouped(definition).mut_args(|argument| {
+        let is_empty = argument.get_env().is_some_and(config::is_set_to_nothing);
+        if is_empty {
+            argument.env(None::<&str>)
+        } else {
+            argument
+        }
+    });
+    let mut words: Vec<OsString> = arguments.into_iter().collect();
+    if words.len() == 1 {
+        // clap counts a variable such as `ANTHILL_CONFIG` as an argument, and would report a missing command.
+        words.push("-h".into());
+    }
+    let program = words.first().cloned().unwrap_or_default();
+    let matches = command.try_get_matches_from(words)?;
+    demand_use_of_server(&matches)?;
+    let mut common = Common::from_arg_matches(&matches)?;
+    common.program = program;
+    common.asks_server = types_server(&matches);
+    if common.server.as_deref() == Some("") {
+        // A bare `--server` names no address, so it does not override the variable.
+        let variable = config::environment().remove("ANTHILL_SERVER");
+        common.server = variable.and_then(|address| address.into_string().ok());
+    }
+    let is_typed = matches.value_source("policy") == Some(ValueSource::CommandLine);
+    common.typed_policy = common.policy.clone().filter(|_| is_typed);
+    Ok((common, matches))
+}
+
+fn types_server(matches: &ArgMatches) -> bool {
+    matches.value_source("server") == Some(ValueSource::CommandLine)
+}
+
+/// Refuses `--server` where a command would pass over it and look at this machine. In the environment it stands for all
+/// commands, and for those that can use it. The doctor looks at the one or at the other, as it is typed.
+fn demand_use_of_server(matches: &ArgMatches) -> Result<(), clap::Error> {
+    let Some((name, below)) = matches.subcommand() else {
+        return Ok(());
+    };
+    let words = below.subcommand_name().map(|verb| format!("{name} {verb}"));
+    let words = words.as_deref().unwrap_or(name);
+    if !types_server(matches) || name == "doctor" || call::takes_server(words) {
+        return Ok(());
+    }
+    let remedy = match name {
+        "backup" | "restore" => "; it works on the local data directory, so run it on the daemon's machine",
+        _ => "",
+    };
+    let message = format!(
+        "`{words}` only runs locally and does not accept `{}`{remedy}",
+        call::SERVER
+    );
+    Err(Arguments::command().error(ErrorKind::ArgumentConflict, message))
+}
