@@ -162,7 +162,13 @@ impl Shared {
                 && model.provider() != vendor_of(request)
                 && !self.parts.models.would_disclose(address, model)
         };
-        if !model.as_ref().is_ok_and(stays_local) {
+        // A gateway may be configured as one provider for each protocol.
+        let at_address = self.parts.models.providers_at(address);
+        let is_at_address = |model: &ModelName| at_address.iter().any(|name| name == model.provider());
+        if !model
+            .as_ref()
+            .is_ok_and(|model| is_at_address(model) || stays_local(model))
+        {
             addressed?;
         }
         let model = model.map_err(|error| error.message)?;
