@@ -25,6 +25,7 @@ from typing import (
 )
 
 from anthropic.types import CacheControlEphemeralParam, message_create_params
+from anthropic.types.beta import BetaContextManagementConfigParam
 from openai.types import embedding_create_params
 from openai.types.chat import completion_create_params
 from openai.types.responses import response_create_params
@@ -64,6 +65,12 @@ EXTENSIONS: dict[str, dict[str, Any]] = {
     "MessageCreateParamsStreaming": {"temperature": float, "top_p": float},
     # Fields that tests/it/models/requests.rs adds through the `body` setting.
     "MetadataParam": {"team": str, "owner": str},
+    # A client's own fields in tests/it/gateway/billing.rs. Compaction is a beta feature.
+    # The 12-hour cache has a price in LiteLLM's table, but is not in OpenAI's SDK.
+    "MessageCreateParamsNonStreaming": {
+        "context_management": BetaContextManagementConfigParam
+    },
+    "PromptCacheOptions": {"ttl": Literal["30m", "12h"]},
 }
 
 # Prefix of the fields that tests add through the `body` setting.
