@@ -84,7 +84,7 @@ pub(crate) fn badge(state: &str) -> Markup {
         "succeeded" | "active" | "up" | "here" | "accepted" | "ok" | "completed" => "good",
         "failed" | "quarantined" | "down" | "revoked" | "rejected" | "failing" | "rolled_back"
         | "aborted" => "bad",
-        "paused" | "waiting" | "probation" | "draft" | "draining" | "unknown" => "warn",
+        "paused" | "waiting" | "probation" | "draft" | "draining" | "unknown" | "incomplete" => "warn",
         "running" => "busy",
         _ => "plain",
     };

@@ -72,7 +72,7 @@ fn act(call: &Call) -> Response {
     if call.system().contains("LEAD") {
         return match script("plan[")
             .split('|')
-            .filter(|step| *step != "stall")
+            .filter(|step| !["", "stall"].contains(step))
             .nth(results)
         {
             Some("hang") => asks("delegate", json!({ "task": "do[hang now]", "wait_seconds": 1 })),

@@ -25,6 +25,8 @@ fn a_row_whose_write_was_rejected_says_so() {
             && rows[2].contains("mailbox refused"),
         "{table}"
     );
+    let shown = node.place.run(["job", "show", &job_id]).ok();
+    assert_eq!(shown.matches(" incomplete ").count(), 1, "{shown}");
 }
 
 #[test]
@@ -142,4 +144,18 @@ fn a_numeric_key_names_its_row_and_not_the_start_of_an_id() {
         .map(|task| task["attempt"].clone())
         .collect();
     assert_eq!(attempts, [2, 2, 2, 1, 1, 1]);
+}
+
+#[test]
+fn a_failed_subtask_of_a_row_in_a_batch_is_reported_by_the_table() {
+    let shop = Shop::open();
+    let node = shop.daemon();
+    let idle: Vec<_> = (1..=1000).map(|id| format!("{id},a")).collect();
+    let table = format!("id,text\n{}\nlast,plan[switch crash]\n", idle.join("\n"));
+    let mut job = super::shop::job("team");
+    job["rows"] = serde_json::json!({ "path": upload(&node, &table), "key": "id" });
+    let job_id = node.submit(&node.admin_key, &job);
+    let job = node.wait_until(&job_id, "succeeded");
+    assert!(job["trouble"].to_string().contains("content_filter"), "{job}");
+    assert_eq!(output(&node, &job_id).matches(",incomplete,").count(), 1);
 }

@@ -142,3 +142,39 @@ fn the_write_of_a_failed_subtask_stays_in_the_history_and_costs_one_approval() {
     node.wait_until(&job_id, "succeeded");
     assert_eq!(shop.books().writes.join("|"), plan);
 }
+
+#[test]
+fn a_draft_that_only_pretended_to_write_does_not_count_in_a_rollout() {
+    let shop = Shop::open();
+    let node = shop.daemon();
+    node.place
+        .run("bundle rollout start team spread --steps 99 --jobs 5".split(' '))
+        .ok();
+    node.place.run(["pause", "draft"]).ok();
+    node.wait_until(&submit(&node, "team", "switch on"), "succeeded");
+    node.place.run(["resume", "draft"]).ok();
+    node.wait_until(&submit(&node, "team", "switch on"), "succeeded");
+    let counts = anthill_kit::wait::wait_for("the tally", || {
+        let rollout = list(&node, "rollouts").pop()?;
+        let sum = |count: &str| {
+            Some(rollout["of_stable"][count].as_u64()? + rollout["of_candidate"][count].as_u64()?)
+        };
+        Some([sum("jobs")?, sum("failures")?]).filter(|[jobs, _]| *jobs > 0)
+    });
+    assert_eq!(counts, [1, 0]);
+}
+
+#[test]
+fn an_inherited_write_is_sent_again_after_a_different_one() {
+    let shop = Shop::open();
+    let node = shop.daemon();
+    let plan = "switch on|unlock 1|switch on";
+    let job_id = submit(&node, "team", plan);
+    node.wait_until(&job_id, "paused");
+    node.place.run(["job", "cancel", &job_id]);
+    node.wait_until(&job_id, "cancelled");
+    let fork = post(&node, &format!("jobs/{job_id}/fork"), &json!({ "live": true }));
+    crate::erasure::approve(&node);
+    node.wait_until(text(&fork["job_id"]), "succeeded");
+    assert_eq!(shop.books().writes.join("|"), plan);
+}

@@ -101,3 +101,20 @@ fn the_reply_of_a_draft_says_that_nothing_was_done() {
     assert!(text(&say(&node, "ada", "pay 1")["text"]).ends_with("no action was carried out.]"));
     assert_eq!(say(&node, "ada", "nothing")["text"], "Done.");
 }
+
+#[test]
+fn ctrl_c_stops_a_piped_turn_so_that_asking_again_repeats_no_write() {
+    let shop = Shop::open();
+    let node = shop.daemon();
+    say(&node, "ada", "nothing");
+    shop.books().is_slow = true;
+    let chat = node
+        .place
+        .launch_with_input(["chat", "--key", "ada"], "do[pay slow]\n");
+    anthill_kit::wait::wait_for("the write", || shop.books().writes.first().cloned());
+    chat.interrupt();
+    assert_eq!(chat.end().exit(), Some(130));
+    shop.books().is_slow = false;
+    assert_eq!(say(&node, "ada", "pay slow")["calls"][0]["state"], "replayed");
+    assert_eq!(shop.books().writes, ["pay slow"]);
+}

@@ -96,6 +96,30 @@ fn recalls_and_their_lessons_go_with_their_call_or_end_user() {
 }
 
 #[test]
+fn a_reflection_and_its_lesson_go_with_the_end_user_of_their_recall() {
+    let model = ModelServer::start(|call| call.says(format!("Tell {CANARY}lesson that it ships on Friday.")));
+    let provider = model.config(Protocol::Openai, "");
+    let node = Served::start(&format!("[knowledge.reflection]\nmodel = 'fake/m'\n{provider}"));
+    let task = json!({ "task": format!("{CANARY}task"), "kind": "support", "tags": ["user=ada"] });
+    let key = node
+        .place
+        .run("key create checker --role developer --evidence verifier".split(' '))
+        .ok();
+    let post = |path: &str, body: &Value| node.call(("POST", path), Some(key.trim()), Some(body)).json();
+    let receipt = post("/v1/knowledge/recall", &task)["receipt"].take();
+    let outcome = json!({ "receipt": receipt, "score": 0, "why": "It is late." });
+    let reported = post("/v1/knowledge/outcome", &outcome);
+    node.wait_until(text(&reported["reflection"]), "succeeded");
+    wait_for("the lesson", || {
+        let lessons = node.place.run(["knowledge", "list", "--json"]).ok();
+        lessons.contains(CANARY).then_some(())
+    });
+    let report = erase(&node, &["user", "ada", "--yes"]);
+    assert_eq!([&report["jobs"], &report["lessons"]], [1, 1]);
+    assert_eq!(stored(&node), [""; 0]);
+}
+
+#[test]
 fn an_absent_node_is_named_and_clears_its_copies_before_it_is_ready() {
     let Some(postgres) = Postgres::start() else { return };
     let shop = Shop::open();
@@ -158,7 +182,10 @@ fn an_unreadable_conversation_is_refused_or_blocks_nothing_else() {
         });
     });
     shop::outcome(&node, "ada", shop::send(&node, "ada", "Hello", "queue"));
-    assert_eq!(shop::list(&node, "conversations").len(), 1);
+    let (damaged, whole): (Vec<_>, Vec<_>) = shop::list(&node, "conversations")
+        .into_iter()
+        .partition(|chat| chat["seq"] == 0);
+    assert_eq!([&damaged[0]["key"], &whole[0]["key"]], ["deep", "ada"]);
     assert!(text(&erase(&node, &["user", "ada", "--yes"])["warnings"][0]).contains("`deep` cannot be read"));
     erase(&node, &["conversation", "deep", "--yes"]);
     assert_eq!(node.admin(("GET", "/v1/conversations/deep"), None).status, 404);

@@ -69,11 +69,18 @@ fn a_long_cache_write_costs_twice_as_much() {
 }
 
 #[test]
-fn a_thread_at_the_provider_is_refused() {
-    let refusal = booked(
-        Protocol::Anthropic,
-        &json!({ "thread": { "type": "create" } }),
-        Value::Null,
-    );
-    assert!(refusal.is_err_and(|text| text.contains("`thread` is not supported")));
+fn features_that_cannot_be_booked_are_refused() {
+    for (feature, fields) in [
+        ("thread", json!({ "thread": { "type": "create" } })),
+        (
+            "advisor",
+            json!({ "tools": [{ "type": "advisor_20260301", "name": "advisor" }] }),
+        ),
+    ] {
+        let refusal = booked(Protocol::Anthropic, &fields, Value::Null).expect_err(feature);
+        assert!(
+            refusal.contains(&format!("`{feature}` is not supported")),
+            "{refusal}"
+        );
+    }
 }

@@ -106,8 +106,17 @@ impl Workplace {
         arguments: impl IntoIterator<Item = S>,
         input: &str,
     ) -> Finished {
+        self.launch_with_input(arguments, input).end()
+    }
+
+    /// Starts the program, with this text as its standard input.
+    pub fn launch_with_input<S: AsRef<OsStr>>(
+        &self,
+        arguments: impl IntoIterator<Item = S>,
+        input: &str,
+    ) -> Running {
         let input = fs::File::open(self.write(".input", input)).expect("the file was just written");
-        Running::start_with_input(&mut self.command(arguments), input.into()).end()
+        Running::start_with_input(&mut self.command(arguments), input.into())
     }
 
     /// Starts the program, and reads its streams as it writes them.

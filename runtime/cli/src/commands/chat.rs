@@ -329,12 +329,16 @@ impl Chat<'_> {
                 () = signals.next_stop() => {
                     self.screen.echoed_interrupt();
                     let current = self.pending.first().copied();
-                    if current.is_none() || current == stopped || !is_interactive() {
+                    // With a pipe, the turn in progress may be somebody else's.
+                    if current.is_none() || current == stopped || !is_interactive() && current != self.sent {
                         return Ok(130);
                     }
                     stopped = current;
                     self.asked = None;
                     self.client.stop().await?;
+                    if !is_interactive() {
+                        return Ok(130);
+                    }
                 }
             }
         }

@@ -132,7 +132,7 @@ pub(super) fn word_of_task(job: &JobView, task: &TaskRow) -> String {
     match task.status {
         TaskStatus::Running if is_left(job) => "stopped".to_owned(),
         TaskStatus::Running => job.row.status.to_string(),
-        status => status.to_string(),
+        _ => task.state().to_owned(),
     }
 }
 

@@ -58,7 +58,7 @@ pub(super) async fn list(visit: &Visit) -> View {
                 td.text { (row.user.as_deref().unwrap_or_default()) }
                 td.number { (row.pending) div { (approval_links(visit, row, calls)) } }
                 td.number { (cost(&row.spent)) }
-                td { (time(row.updated_at)) }
+                td { @if row.seq == 0 { "damaged" } @else { (time(row.updated_at)) } }
             } } };
             let columns = ["Key", "User", "#Unanswered", "#Cost of ended turns", "Updated"];
             html! {

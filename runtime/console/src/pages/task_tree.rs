@@ -105,6 +105,6 @@ pub(super) fn state(task: &TaskRow) -> Markup {
     badge(if task.status == TaskStatus::Pending && task.attempt > 0 {
         "waiting"
     } else {
-        task.status.as_str()
+        task.state()
     })
 }

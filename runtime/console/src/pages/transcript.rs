@@ -30,7 +30,7 @@ pub(super) async fn content(visit: &Visit, job: &JobRow, task_id: &str) -> Resul
     Ok(html! {
         h2 { "Task " (task.node) @if let Some(label) = &task.label { " · " (label) } }
         (stats(&[
-            ("State", badge(task.status.as_str())),
+            ("State", badge(task.state())),
             ("Role", html! { (task.role.as_deref().unwrap_or("none")) }),
             ("Cost", cost(&task.spent)),
             ("Score", html! { @match &task.score { Some(score) => { ((score.score_milli + 5) / 10) " %" }, None => span.muted { "not scored" } } }),

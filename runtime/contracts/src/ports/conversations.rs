@@ -253,7 +253,7 @@ pub struct ConversationRow {
     pub key: String,
     /// Its end user.
     pub user: Option<String>,
-    /// The number of its last entry.
+    /// The number of its last entry; 0 if it is damaged and cannot be read.
     pub seq: u64,
     /// The time of that entry.
     pub updated_at: Timestamp,
@@ -270,6 +270,24 @@ pub struct ConversationRow {
     pub spent: Amount,
     /// Its pending reminders, by name.
     pub reminders: BTreeMap<String, Reminder>,
+}
+
+impl ConversationRow {
+    /// Returns the row of a conversation of which only the key is known.
+    pub fn unreadable(key: String) -> Self {
+        Self {
+            key,
+            user: None,
+            seq: 0,
+            updated_at: Timestamp(0),
+            labels: BTreeMap::new(),
+            pending: 0,
+            current: None,
+            job_id: None,
+            spent: Amount::default(),
+            reminders: BTreeMap::new(),
+        }
+    }
 }
 
 /// Selects entries.

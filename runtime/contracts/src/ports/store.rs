@@ -643,6 +643,17 @@ pub struct TaskRow {
     pub dropped: bool,
 }
 
+impl TaskRow {
+    /// Returns its status as people read it, in which a row whose work has failed in part is `incomplete`.
+    pub fn state(&self) -> &'static str {
+        if self.status == TaskStatus::Succeeded && self.label.is_some() && self.detail.is_some() {
+            "incomplete"
+        } else {
+            self.status.as_str()
+        }
+    }
+}
+
 /// A question that a task asks a person.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct QuestionRow {

@@ -120,6 +120,20 @@ proptest! {
 }
 
 #[test]
+fn a_total_that_both_sides_have_changed_is_a_conflict() {
+    let [base, own, newest] = [
+        "a\nb\nc\n\nTotal: 3\n",
+        "0\na\nb\nc\n\nTotal: 4\n",
+        "a\nb\nx\nc\n\nTotal: 4\n",
+    ]
+    .map(|text| tree(&[("list", text)]));
+    assert_eq!(
+        rebase(&base, &own, &newest).conflicts,
+        ["`list` (line 6, which may be a total)"]
+    );
+}
+
+#[test]
 fn a_conflict_costs_only_its_own_file() {
     let base = tree(&[("a", "1\n2\n3\n"), ("b", "1\n"), ("c", "1\n")]);
     let own = tree(&[

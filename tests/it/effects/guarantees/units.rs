@@ -89,8 +89,8 @@ impl Sequence {
             6 | 7 => {
                 let write = format!("{} {CANARY}{number}", self.pick(&["mail", "pay"]));
                 let upload = shop::upload(node, &format!("id,text\n1,do[{write}]\n2,nothing\n"));
-                for node in [node, &nodes[0]] {
-                    shop::submit_table(node, &user, &upload);
+                for (node, file) in [(node, "/t.csv"), (&nodes[0], "")] {
+                    shop::submit_table(node, &user, &format!("{upload}{file}"));
                 }
                 self.story.push(format!("a table, twice: {write}"));
                 let subject = self

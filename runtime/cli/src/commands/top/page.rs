@@ -49,7 +49,7 @@ const HELP: [&str; 15] = [
 
 const TASKS: [Column; 8] = [
     Column::left("TASK", 24, 34),
-    Column::left("STATE", 9, 9),
+    Column::left("STATE", 10, 10),
     Column::right("TRY", 0, 3),
     Column::right("TIME", 0, 6),
     Column::right("TOKENS", 9, 11),

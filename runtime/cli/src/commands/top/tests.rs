@@ -153,7 +153,8 @@ fn some_tasks() -> Rows {
     let task = |node: &str, label: Option<&str>, (status, detail): (&str, &str)| -> TaskRow {
         of(json!({
             "task_id": TaskId::derive(job_id(4), node, None), "node": node, "label": label, "status": status,
-            "attempt": 1, "detail": detail, "spent": { "tokens_in": 2400, "tokens_out": 69, "usd_micro": 4000 },
+            "attempt": 1, "detail": Some(detail).filter(|text| !text.is_empty()),
+            "spent": { "tokens_in": 2400, "tokens_out": 69, "usd_micro": 4000 },
             "started_at": 1000, "ended_at": 13_500,
         }))
     };

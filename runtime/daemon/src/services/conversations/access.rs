@@ -109,11 +109,10 @@ impl Conversations for Access {
                 }
                 for address in addresses.into_iter().take(rows_max - rows.len()) {
                     after = Some(address.key.clone());
-                    rows.extend(
-                        logs.open_readable(&address)
-                            .await?
-                            .and_then(|log| log.state.row()),
-                    );
+                    rows.extend(match logs.open_readable(&address).await? {
+                        Some(log) => log.state.row(),
+                        None => Some(ConversationRow::unreadable(address.key)),
+                    });
                 }
             }
             Ok(rows)

@@ -4,6 +4,7 @@ use anthill_cluster::Roster;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::event::PROMPTS_FORMAT;
+use anthill_contracts::ports::cluster::NodeCard;
 use anthill_contracts::ports::control::ControlSpace;
 use anthill_contracts::stored;
 use anthill_signals::base::Teachers;
@@ -22,6 +23,16 @@ fn prefix(node: u64) -> String {
     format!("missed/{node:016x}/")
 }
 
+/// Whether a live node is this member of the fleet, and new enough to erase all of its copies.
+fn erases_for(card: &NodeCard, node: u64, name: &str) -> bool {
+    // A node that has just started has not published its number.
+    (card.fleet_number == node || card.fleet_number == 0 && card.name == name)
+        && card
+            .formats
+            .values()
+            .any(|format| *format >= PROMPTS_FORMAT.into())
+}
+
 impl Collector {
     /// Returns the number and the name of each node that is neither live nor revoked. An older version counts as absent, because it keeps the
     /// receipts of recalls.
@@ -31,18 +42,8 @@ impl Collector {
             return Ok(Vec::new());
         }
         let mut nodes = Roster::load(&*self.arguments.control).await?.members();
-        // A node that has just started has not published its number.
-        nodes.retain(|(node, name)| {
-            !cluster
-                .cards()
-                .values()
-                .filter(|card| {
-                    card.formats
-                        .values()
-                        .any(|format| *format >= PROMPTS_FORMAT.into())
-                })
-                .any(|card| card.fleet_number == *node || card.fleet_number == 0 && card.name == *name)
-        });
+        let cards = cluster.cards();
+        nodes.retain(|(node, name)| !cards.values().any(|card| erases_for(card, *node, name)));
         Ok(nodes)
     }
 
@@ -94,3 +95,6 @@ impl Collector {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -20,6 +20,7 @@ use crate::services::rows;
 /// Older nodes expect a list of strings in each row of this space, and ignore a row that is not named after a job.
 const SPACE: ControlSpace = ControlSpace::Teachers;
 const PREFIX: &str = "link/";
+const LINKS_PER_PAGE: usize = 1000;
 
 /// States that a recall or a job is erased with its source.
 pub(crate) struct Link {
@@ -64,6 +65,13 @@ impl Link {
         self.source.parse().ok()
     }
 
+    /// Whether its target is the source of another link.
+    async fn is_continued(&self, control: &dyn ControlStore) -> Result<bool, StoreError> {
+        let prefix = format!("{PREFIX}{}/{}/", self.tenant, self.target);
+        let next = control.list(SPACE, prefix.clone(), 1).await?;
+        Ok(next.iter().any(|row| row.name.starts_with(&prefix)))
+    }
+
     fn name(&self) -> String {
         format!(
             "{PREFIX}{}/{}/{}/{}",
@@ -94,18 +102,22 @@ impl Collector {
     pub(super) async fn collect_links(&self, teachers: &BTreeSet<JobId>) -> Result<(), UserError> {
         let control = &*self.arguments.control;
         let expired_before = ago(self.arguments.clock.now(), self.arguments.keep_receipts);
-        let links = Link::all(control).await?;
-        let sources: BTreeSet<JobId> = links.iter().filter_map(Link::source_job).collect();
-        for link in links.iter().filter(|link| link.at < expired_before) {
-            let target = link.target;
-            if !teachers.contains(&target)
-                && !sources.contains(&target)
-                && self.arguments.store.job(target).await?.is_none()
-            {
-                link.remove(control).await?;
+        let mut after = PREFIX.to_owned();
+        loop {
+            let mut page = control.list(SPACE, after, LINKS_PER_PAGE).await?;
+            page.retain(|row| row.name.starts_with(PREFIX));
+            for link in page.iter().filter_map(Link::of_row) {
+                if link.at < expired_before
+                    && !teachers.contains(&link.target)
+                    && !link.is_continued(control).await?
+                    && self.arguments.store.job(link.target).await?.is_none()
+                {
+                    link.remove(control).await?;
+                }
             }
+            let Some(last) = page.pop() else { return Ok(()) };
+            after = last.name;
         }
-        Ok(())
     }
 
     /// Returns the recalls in the recorded responses of these calls. Earlier releases stored no other link.
