@@ -48,7 +48,15 @@ const DISCUSSION: &str = "example examples explain would looks format syntax usa
                           used called made ran sent was returned";
 
 /// The keys that name a call's tool, and those that may accompany one.
-const NAME_KEYS: [&str; 6] = ["name", "tool", "tool_name", "function", "action", "function_name"];
+const NAME_KEYS: [&str; 7] = [
+    "name",
+    "tool",
+    "tool_name",
+    "function",
+    "action",
+    "function_name",
+    "type",
+];
 const ARGUMENT_KEYS: [&str; 6] = [
     "arguments",
     "parameters",
@@ -228,7 +236,7 @@ fn called_by<'a>(value: &Value, tools: &'a [ToolSpec]) -> Option<&'a str> {
         ARGUMENT_KEYS
             .iter()
             .chain(&NAME_KEYS)
-            .chain(&["type", "id", "call_id", "index", "thought"])
+            .chain(&["id", "call_id", "index", "thought"])
             .any(|known| key == known)
     };
     let is_call = |tool: &&ToolSpec| {

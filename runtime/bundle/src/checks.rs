@@ -6,7 +6,7 @@ use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::native::{Check, NativeError, Verdict, WorkView};
 use anthill_contracts::ports::sources::{SourceError, Sources};
 use anthill_text::word;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use crate::Contract;
 
@@ -130,21 +130,20 @@ fn is_admission(text: &str) -> bool {
 fn gather<'a>(value: &'a Value, at: &str, found: &mut Vec<Quoted<'a>>) {
     match value {
         Value::Object(fields) => {
-            let text = |fields: &'a Map<String, Value>, name: &str| fields.get(name).and_then(Value::as_str);
-            let list = fields
-                .get("quote")
-                .and_then(Value::as_array)
-                .into_iter()
-                .flatten();
-            for quote in text(fields, "quote")
-                .into_iter()
-                .chain(list.filter_map(Value::as_str))
-            {
-                found.push(Quoted {
-                    at: format!("{at}/quote"),
-                    path: text(fields, "path"),
+            let named = |wanted: &'static str| {
+                fields
+                    .iter()
+                    .filter(move |(name, _)| name.eq_ignore_ascii_case(wanted))
+            };
+            for (name, field) in named("quote") {
+                let quotes = field
+                    .as_array()
+                    .map_or(std::slice::from_ref(field), Vec::as_slice);
+                found.extend(quotes.iter().filter_map(Value::as_str).map(|quote| Quoted {
+                    at: format!("{at}/{name}"),
+                    path: named("path").find_map(|(_, path)| path.as_str()),
                     quote,
-                });
+                }));
             }
             for (name, field) in fields {
                 gather(field, &format!("{at}/{name}"), found);

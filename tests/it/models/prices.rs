@@ -60,7 +60,7 @@ fn a_built_in_price_is_charged_and_shown() {
 
 #[test]
 fn an_unknown_price_is_refused_only_under_a_dollar_limit() {
-    let rig = rig();
+    let rig = rig().with_tools("");
     let run = [
         "run",
         "job.toml",

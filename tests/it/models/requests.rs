@@ -166,7 +166,9 @@ fn extras_cannot_set_what_anthill_manages() {
                 "`two words` is not valid",
             ),
         ] {
-            let rig = Rig::answering(Protocol::Openai).with("anthill.toml", &format!("{table}{line}"));
+            let rig = Rig::answering(Protocol::Openai)
+                .with_tools("")
+                .with("anthill.toml", &format!("{table}{line}"));
             let message = rig.run().refused(2, "AH0112");
             assert_mentions(&message, &["fake", problem]);
             assert!(!message.contains("secret"), "{message}");

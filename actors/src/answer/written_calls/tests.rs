@@ -30,6 +30,7 @@ fn calls_in_the_formats_of_local_models_are_found() {
         "```json\n$call\n```",
         "[$call, $call]",
         "$call\n$call",
+        "I need to ask.\n\n<<<depot ID>>> \n{'type': 'stock', 'part': 'bolt'}\n",
         "<think>Hm.</think>\n$call",
         "<tool_call>\n$call\n</tool_call>",
         "One moment.\n<tool_call>\n$call\n</tool_call>\nThere are 7 in stock.",

@@ -71,7 +71,7 @@ fn quotations_must_stand_where_they_say() {
     let body = json!({"facts": [
         {"quote": "follow trails"},
         {"quote": "Bees dance", "path": "bees.md"},
-        {"quote": "Bees sing", "path": "bees.md"},
+        {"Quote": "Bees sing", "Path": "bees.md"},
         {"quote": "x", "path": "/etc/passwd"},
     ]});
     let verdict = Quotes
@@ -83,7 +83,7 @@ fn quotations_must_stand_where_they_say() {
         .map(|flaw| flaw.detail.as_str())
         .collect();
     let expected = [
-        "/facts/2/quote: the quotation must be 8 to 2000 characters copied exactly, and was not found in `bees.md`",
+        "/facts/2/Quote: the quotation must be 8 to 2000 characters copied exactly, and was not found in `bees.md`",
         "/facts/3/quote: `/etc/passwd` is not below the job's inputs; cite only documents that you have read",
     ];
     assert_eq!((told.as_slice(), verdict.score_milli), (&expected[..], Some(500)));

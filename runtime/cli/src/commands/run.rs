@@ -1,10 +1,11 @@
 //! `anthill run` and what changes a job: resume, invalidate, answer, top up, cancel, compensate, fork; and watching one.
 
 use anthill_actors::planner;
+use anthill_bundle::roles::works;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, ModelName};
-use anthill_contracts::job::bundle::BundleRef;
+use anthill_contracts::job::bundle::{BundleRef, EVERY_TOOL, RoleInput, RoleSpec, Run};
 use anthill_contracts::job::provenance::ForkRequest;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::table::TableFormat;
@@ -130,11 +131,35 @@ pub(super) fn warn_about_agents(spec: &JobSpec) {
         ),
         _ => {}
     }
+    if !spec.inputs.is_empty()
+        && !asking.is_empty()
+        && !roles.bundle().roles.values().any(|role| may_read_input(role))
+    {
+        notices::notice(
+            "warning: no role can read the input; give one `search` and `read_file` in `tools`, or `input: item`",
+        );
+    }
     if let Some(BundleRef::Folder(path)) = &spec.bundle {
         for warning in bundles::agent_warnings(path, &asking) {
             notices::notice(&format!("warning: {warning}"));
         }
     }
+}
+
+fn may_read_input(role: &RoleSpec) -> bool {
+    let readers = [
+        EVERY_TOOL,
+        "search",
+        "read_file",
+        "grep",
+        "glob",
+        "list_files",
+        "bash",
+    ];
+    works(role)
+        && (role.run != Run::Model
+            || matches!(role.input, RoleInput::Item | RoleInput::Inputs)
+            || role.tools.iter().any(|tool| readers.contains(&tool.as_str())))
 }
 
 /// Warns if the input of a workspace is one package of a larger project.
