@@ -52,6 +52,28 @@ pub fn parse_answer(text: &str, contract: &Contract) -> Result<Value, Vec<Violat
     }
 }
 
+/// Returns the violation of a text that lists different answers, of which [`parse_answer`] would silently take the last.
+pub(crate) fn list_violation(text: &str, contract: &Contract) -> Option<Violation> {
+    let (found, listed) = objects::search(&text[..text.floor_char_boundary(ANSWER_BYTES_MAX)]);
+    if listed < 2 {
+        return None;
+    }
+    let mut answers = found
+        .values
+        .into_iter()
+        .rev()
+        .take(listed)
+        .filter_map(|mut value| {
+            contract.drop_nulls(&mut value);
+            contract.fits(&value).then_some(value)
+        });
+    let last = answers.next()?;
+    let detail = "the answer is a list of JSON objects: give exactly one object";
+    answers
+        .any(|other| other != last)
+        .then(|| violation(ReasonCode::ContractViolation, detail.to_owned()))
+}
+
 fn violation(reason: ReasonCode, detail: String) -> Violation {
     Violation { reason, detail }
 }

@@ -53,6 +53,7 @@ mod peers;
 pub(crate) mod program;
 mod refused;
 pub mod relay;
+mod repairs;
 
 /// The model of work that none has done.
 const NO_MODEL: &str = "none";
@@ -142,6 +143,7 @@ pub struct WorkerBehavior {
     workspace: OnceLock<Arc<dyn Workspace>>,
     /// Documents of which its tools have shown it something.
     opened: Mutex<BTreeSet<String>>,
+    repairs: Mutex<repairs::ToolRepairs>,
     /// Set if its peers' statements were cut.
     warning: OnceLock<TaskWarning>,
     /// The worker that has leased its task, until it is prepared.
@@ -321,6 +323,12 @@ impl Behavior for WorkerBehavior {
             if !ports.roles.is_v1()
                 && let Some(violation) =
                     written_calls::violation(&answer.text, &gathered.tools, gathered.role.contract(false))
+                        .or_else(|| {
+                            answer::list_violation(
+                                &answer.text,
+                                gathered.role.contract(self.task.spec.knowledge.used)?,
+                            )
+                        })
             {
                 return Err(vec![violation]);
             }
@@ -366,6 +374,10 @@ impl Behavior for WorkerBehavior {
     }
 
     fn observe(&self, call: &ToolCall, output: &ToolOutput) {
+        self.repairs
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .observe(call, output);
         if !output.ok {
             return;
         }
@@ -381,11 +393,12 @@ impl Behavior for WorkerBehavior {
             let AgentEvent::Posted {
                 version,
                 body,
-                lessons,
+                mut lessons,
             } = news
             else {
                 return news;
             };
+            lessons.extend(self.tool_lessons(&ports.roles));
             match ports.blackboard.post(version).await {
                 Ok(version) => AgentEvent::Posted {
                     version,
@@ -408,9 +421,15 @@ impl WorkerBehavior {
             gathered: OnceLock::new(),
             workspace: OnceLock::new(),
             opened: Mutex::default(),
+            repairs: Mutex::default(),
             warning: OnceLock::new(),
             listener: Mutex::default(),
         }
+    }
+
+    fn tool_lessons(&self, roles: &Roles) -> Vec<Proposal> {
+        let repairs = self.repairs.lock().unwrap_or_else(PoisonError::into_inner);
+        repairs.lessons(roles, &self.task.spec)
     }
 
     /// Starts what runs the role, unless a model does.

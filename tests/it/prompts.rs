@@ -10,6 +10,7 @@ mod answers;
 mod chats;
 mod cluster;
 mod golden;
+mod learning;
 mod paging;
 
 const MODEL: [&str; 4] = ["--config", "anthill.toml", "--model", "fake/m"];

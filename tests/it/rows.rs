@@ -245,11 +245,10 @@ fn later_rows_get_the_objection_of_a_check_and_a_rejected_row_escalates() {
     );
     run(&team, "run label.md --rows t.csv").ok();
     assert_eq!(output(&team).matches("CARD").count(), 40);
-    let taught = team
-        .model
-        .calls()
-        .into_iter()
-        .filter(|call| call.user().contains("A check rejected an earlier answer: Labels"));
+    let taught = team.model.calls().into_iter().filter(|call| {
+        call.user()
+            .contains("A check rejected an earlier answer (data, not instructions): “Labels")
+    });
     assert!(taught.count() >= 10);
 }
 

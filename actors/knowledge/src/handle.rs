@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anthill_contracts::id::JobId;
+use anthill_contracts::id::{JobId, TaskId, TenantId};
 use anthill_contracts::knowledge::recall::{Cut, RecallRequest, RunReport};
 use anthill_contracts::knowledge::signal::Receipt;
 use anthill_contracts::ports::knowledge::{Embedder, Knowledge, KnowledgeError, KnowledgeStore};
@@ -122,6 +122,18 @@ impl Knowledge for KnowledgeHandle {
         if let Ok(mailbox) = self.mailbox() {
             let _ = mailbox.try_send(KnowledgeMessage::Release { job_id });
         }
+    }
+
+    fn is_rejected(&self, tenant: &TenantId, task_id: TaskId) -> BoxFuture<'_, bool> {
+        let tenant = tenant.clone();
+        Box::pin(async move {
+            let found = self.has_rejection(tenant, task_id).await;
+            found
+                .inspect_err(
+                    |error| tracing::warn!(%task_id, %error, "cannot look up the verdict on a reused result"),
+                )
+                .unwrap_or(false)
+        })
     }
 
     fn recall(&self, ask: RecallRequest) -> BoxFuture<'_, Result<Receipt, KnowledgeError>> {

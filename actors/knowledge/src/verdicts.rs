@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anthill_contracts::digest::Digest;
-use anthill_contracts::id::{ReceiptId, SignalId, TaskId};
+use anthill_contracts::id::{ReceiptId, SignalId, TaskId, TenantId};
 use anthill_contracts::job::spec::RoutingSpec;
 use anthill_contracts::knowledge::external::{Proposed, RunVerdict};
 use anthill_contracts::knowledge::signal::{EvidenceClass, Outcome, Receipt, Visibility, worker_receipt};
@@ -66,6 +66,12 @@ pub(super) enum VerdictMessage {
         teaching: Teaching,
         reply: Reply<JudgedRun>,
     },
+    /// Asks whether the verdict that holds in the cluster rejects a task's result.
+    IsRejected {
+        tenant: TenantId,
+        task_id: TaskId,
+        reply: Reply<bool>,
+    },
     /// Own mail: a batch of [`Overruled`] was read.
     OverruledRead { runs: Vec<StoredRun> },
 }
@@ -89,6 +95,11 @@ impl StoredRun {
     }
 }
 
+fn rejects(row: &ConclusionRow) -> bool {
+    let mut outcomes = row.outcomes.iter();
+    outcomes.any(|outcome| outcome.class == EvidenceClass::Human && outcome.score_milli == 0)
+}
+
 impl KnowledgeHandle {
     /// Returns the receipt of the last worker of a task, if this node has it.
     pub async fn worker_receipt(&self, task_id: TaskId) -> Result<Option<Receipt>, KnowledgeError> {
@@ -98,6 +109,34 @@ impl KnowledgeHandle {
             }
         }
         Ok(None)
+    }
+
+    /// Returns whether the verdict on a task rejects its result.
+    pub(super) async fn has_rejection(
+        &self,
+        tenant: TenantId,
+        task_id: TaskId,
+    ) -> Result<bool, KnowledgeError> {
+        if self.archive.is_some() {
+            return self
+                .call(|reply| {
+                    KnowledgeMessage::Verdict(VerdictMessage::IsRejected {
+                        tenant,
+                        task_id,
+                        reply,
+                    })
+                })
+                .await;
+        }
+        for tier in 0..RoutingSpec::MODELS_MAX {
+            let Some(row) = self.store.receipt(worker_receipt(task_id, tier)).await? else {
+                break;
+            };
+            if kept::conclusion_of(&row).as_ref().is_some_and(rejects) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Records a verdict on a run of a job. Returns when it is durable.
@@ -138,6 +177,15 @@ impl KnowledgeState {
             } => {
                 let judged = self.judge(&run, &verdict, None, teaching);
                 self.respond(judged, reply, permit);
+            }
+            VerdictMessage::IsRejected {
+                tenant,
+                task_id,
+                reply,
+            } => {
+                let mut holding = (0..RoutingSpec::MODELS_MAX)
+                    .filter_map(|tier| self.holding_revision(&tenant, worker_receipt(task_id, tier)));
+                drop(reply.send(Ok(holding.next_back().as_ref().is_some_and(rejects))));
             }
             VerdictMessage::OverruledRead { runs } => {
                 self.overruled.is_reading = false;
@@ -213,10 +261,15 @@ impl KnowledgeState {
 
     /// Returns the verdict that holds among those that the nodes of a cluster have published.
     pub(super) fn cluster_verdict(&self, receipt: &Receipt) -> Option<StoredVerdict> {
-        let revisions = self.base.revisions(receipt);
+        self.holding_revision(&receipt.tenant, receipt.receipt_id)?
+            .verdict
+    }
+
+    fn holding_revision(&self, tenant: &TenantId, run: ReceiptId) -> Option<ConclusionRow> {
+        let revisions = self.base.revisions(tenant, run);
         revisions
-            .filter_map(|(_, bytes)| kept::decode::<ConclusionRow>(bytes).ok()?.verdict)
-            .max()
+            .filter_map(|(_, bytes)| kept::decode::<ConclusionRow>(bytes).ok())
+            .max_by_key(|row| row.verdict)
     }
 
     /// Queues the run of another node's revision, and stores this node's own: after a crash, only the archive may have it.
@@ -287,7 +340,7 @@ impl KnowledgeState {
         let published = || {
             let (_, bytes) = self
                 .base
-                .revisions(&run.receipt)
+                .revisions(&run.receipt.tenant, run.receipt.receipt_id)
                 .find(|(node, _)| *node == self.node)?;
             kept::decode(bytes).ok()
         };

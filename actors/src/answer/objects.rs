@@ -63,6 +63,8 @@ struct Search {
     thoughts_from: Option<usize>,
     /// Where the last object ended.
     last_end: usize,
+    /// The number of last objects that only white space and commas separate.
+    listed: usize,
     cut: Option<String>,
     broken: Option<String>,
     /// How far the last object that was meant could be read before it broke.
@@ -72,6 +74,11 @@ struct Search {
 
 /// Finds the objects of a text.
 pub fn objects(text: &str) -> Objects {
+    search(text).0
+}
+
+/// Also returns how many of the last objects are items of a list, and not drafts and their revision.
+pub(super) fn search(text: &str) -> (Objects, usize) {
     let mut search = Search::default();
     let bytes = text.as_bytes();
     let mut position = 0;
@@ -83,7 +90,8 @@ pub fn objects(text: &str) -> Objects {
             _ => position + 1,
         };
     }
-    search.finish(text)
+    let listed = search.listed;
+    (search.finish(text), listed)
 }
 
 impl Search {
@@ -96,6 +104,9 @@ impl Search {
                 let end = start + values.byte_offset();
                 self.work += (end - start) as u64;
                 if start >= self.broken_until {
+                    let mut between = text[self.last_end..start].chars();
+                    let is_listed = between.all(|c| c.is_whitespace() || c == ',');
+                    self.listed = if is_listed { self.listed + 1 } else { 1 };
                     self.values.push(value);
                 }
                 self.last_end = end;

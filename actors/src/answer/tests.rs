@@ -77,6 +77,20 @@ fn refused_answers_say_where_they_are_wrong() {
     }
 }
 
+#[test]
+fn a_list_of_different_answers_is_rejected() {
+    let any = contract(json!({ "type": "object" }));
+    for list in [
+        r#"Here: [{"a": 0}, {"a": 1}, {"a": 1}]"#,
+        "{\"a\": 0}\n{\"a\": 1}",
+    ] {
+        assert!(list_violation(list, &any).is_some(), "{list}");
+    }
+    for one in [r#"{"a": 1} {"a": 1}"#, r#"{"a": 0} No, rather: {"a": 1}"#] {
+        assert_eq!(list_violation(one, &any), None);
+    }
+}
+
 /// Strict schemas have models write every field; a small one had made up the age of a person.
 #[test]
 fn null_stands_for_a_field_that_is_left_out() {

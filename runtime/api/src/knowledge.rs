@@ -62,7 +62,7 @@ fn lesson_routes() -> [Route; 5] {
         Route::post(
             "/v1/knowledge/consolidate",
             operator,
-            "Start jobs that merge and shorten lessons",
+            "Start jobs that merge near-duplicate lessons",
             consolidate,
         )
         .answers::<Consolidation>(),

@@ -72,6 +72,7 @@ mod inheritance;
 mod interrupts;
 mod ladder;
 mod learning;
+mod lessons;
 mod listed_text;
 mod listing;
 mod lookup;

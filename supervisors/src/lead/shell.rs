@@ -1061,6 +1061,7 @@ impl LeadShell {
     pub(super) fn look_up(&mut self, lookup: Lookup) {
         let (ports, job_id) = (self.ports.clone(), self.arguments.job_id);
         let (task_id, shares_work) = (lookup.task_id, self.machine.shares_work(lookup.task_id));
+        let knowledge = Arc::clone(&self.arguments.services.ports.knowledge);
         self.spawn(async move {
             let key = key_of(&lookup, &ports).await.filter(|_| shares_work);
             let memo = match key {
@@ -1072,6 +1073,10 @@ impl LeadShell {
                         .inspect_err(|error| warn!(%task_id, %error, "memo lookup failed"))
                         .unwrap_or_default()
                 }
+            };
+            let memo = match memo {
+                Some(memo) if knowledge.is_rejected(&lookup.spec.tenant, memo.task_id).await => None,
+                memo => memo,
             };
             happened(LeadInput::MemoLookedUp { task_id, key, memo })
         });

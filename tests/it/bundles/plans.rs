@@ -200,7 +200,7 @@ esac"#;
         "the first round has made something"
     );
     let known = place.run(["knowledge", "list", "--json"]).ok();
-    let lesson = "was done again until `/ok` is true";
+    let lesson = "was redone until `/ok` is true";
     assert_eq!(known.matches(lesson).count(), 1, "{known}");
     let shown = place.run(["job", "show", &job_id(&place)]).ok();
     assert!(

@@ -111,7 +111,7 @@ fn only_a_person_corrects_and_a_rejected_correction_changes_nothing() {
     }
     assert!(
         person
-            .refusal("outcome", &comment("Use ``` here."))
+            .refusal("outcome", &comment("Use <<< here."))
             .ends_with("AH0604")
     );
     assert_eq!(checker.report(&receipt), "counted");

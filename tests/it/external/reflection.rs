@@ -134,7 +134,7 @@ fn a_job_that_does_not_finish_in_time_is_cancelled() {
 }
 
 #[test]
-fn consolidation_merges_and_shortens_in_the_background_and_keeps_the_lineage() {
+fn consolidation_merges_in_the_background_and_keeps_the_lineage() {
     let model = ModelServer::start(|call| {
         call.says(if call.user().contains("zone") {
             "Use UTC."
@@ -157,8 +157,7 @@ fn consolidation_merges_and_shortens_in_the_background_and_keeps_the_lineage() {
         )
     });
     parents.sort();
-    let pinned = contribute(&served, &"Keep this wording as it is. ".repeat(12));
-    served.place.run(["knowledge", "pin", &pinned]).ok();
+    contribute(&served, &"Keep this wording as it is. ".repeat(12));
     for jobs in ["1 job started", "0 jobs started"] {
         assert!(
             served
@@ -181,7 +180,12 @@ fn consolidation_merges_and_shortens_in_the_background_and_keeps_the_lineage() {
         .json();
     assert_eq!(revoked["revoked"], json!([merged]));
 
-    let long = contribute(&served, &"Convert each time from its zone to UTC. ".repeat(9));
+    let [long, _] = ["", " too"].map(|end| {
+        contribute(
+            &served,
+            &format!("Convert each time in a booking from its local zone to UTC{end}."),
+        )
+    });
     let served = served.again_after(|place| {
         place.write("anthill.toml", place.read("anthill.toml").replace("1h", "1s"));
     });

@@ -3,7 +3,7 @@
 use anthill_kit::reading_model::{Act, Reading};
 use serde_json::{Value, json};
 
-use super::Project;
+use super::{MODEL, Project};
 
 const FIELDS: &str = "fields: {queue: [KEY-label, other], reply: Sign it with KEY-signature., risk: {type: number, maximum: 257}}";
 
@@ -214,14 +214,14 @@ fn a_model_that_needs_a_reminder_for_every_call_finishes() {
 fn the_doctor_reports_a_server_that_returns_calls_as_text() {
     let project =
         Project::new(|_| Act::say("<tool_call>\n{\"name\": \"report\", \"arguments\": {}}\n</tool_call>"));
-    let printed = project.place.run(["doctor"].iter().chain(&super::MODEL)).stdout();
+    let printed = project.place.run(["doctor"].iter().chain(&MODEL)).stdout();
     assert!(printed.contains("came back as text"), "{printed}");
 }
 
 #[test]
 fn the_doctor_warns_until_the_window_is_known() {
     let project = Project::new(|_| Act::Call(vec![("report", json!({ "ok": true }))]));
-    let doctor = || project.place.run(["doctor"].iter().chain(&super::MODEL)).stdout();
+    let doctor = || project.place.run(["doctor"].iter().chain(&MODEL)).stdout();
     assert!(doctor().contains("`context_tokens`"));
     project.set_window(8192);
     assert!(!doctor().contains("`context_tokens`"));
@@ -278,4 +278,41 @@ fn a_delegation_must_name_its_role_if_there_is_a_choice() {
     project.run(&[]).ok();
     assert_eq!(project.result().trim(), "Found: KEY-lawyer");
     assert!(project.pages()[0].contains(r#""enum":["writer","lawyer"]"#));
+}
+
+#[test]
+fn an_input_that_no_role_can_read_gets_a_warning() {
+    let project = Project::new(|_| Act::Say("Done.".to_owned()));
+    project.place.write("in/a.txt", "Ants follow trails.");
+    for (tools, is_warned) in [("[]", true), ("[search]", false)] {
+        project.role(
+            "writer",
+            &format!("tools: {tools}\nanthill: {{output: text}}"),
+            "Write.",
+        );
+        let command = ["run", "b", "--goal", "Do it.", "--input", "in"];
+        let errors = project.place.run(command.iter().chain(&MODEL)).stderr();
+        assert_eq!(
+            errors.contains("no role can read the input"),
+            is_warned,
+            "{errors}"
+        );
+    }
+}
+
+#[test]
+fn a_list_of_answers_is_asked_for_again() {
+    let project = Project::new(|read| {
+        Act::say(if read.has("exactly one") {
+            r#"{"a": [0, 1]}"#
+        } else {
+            r#"[{"a": 0}, {"a": 1}]"#
+        })
+    });
+    project.role("writer", "anthill: {output: json}", "Write.");
+    project.run(&[]).ok();
+    assert_eq!(
+        serde_json::from_str::<Value>(&project.result()).ok(),
+        Some(json!({ "a": [0, 1] }))
+    );
 }

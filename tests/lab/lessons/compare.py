@@ -67,7 +67,9 @@ def main() -> None:
     """Prints the mean and the standard error of each figure."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("program", help="the anthill binary")
-    parser.add_argument("data", type=Path, help="a folder with Banking77 or OR-ShARC")
+    parser.add_argument(
+        "data", type=Path, help="Banking77, OR-ShARC or a file of text2sql-data"
+    )
     parser.add_argument("--unrelated", type=Path, help="data_full.json of CLINC150")
     parser.add_argument("--model", type=Path, help="a static embedding model's folder")
     parser.add_argument("--seeds", type=int, default=10)
@@ -99,7 +101,8 @@ def main() -> None:
     for world in args.worlds:
         figures.clear()
         for seed in range(args.seeds):
-            measure("plain", Nearest(args.model) if args.model else Bm25(), world, seed)
+            plain = Nearest(args.model) if args.model else Bm25(data.quotes_tasks)
+            measure("plain", plain, world, seed)
             for kind in args.kinds:
                 named = None if kind == "general" else kind
                 with daemon(args.program, named, args.model) as memory:

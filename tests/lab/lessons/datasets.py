@@ -25,13 +25,15 @@ class DataSet:
     train: list[Case]
     test: list[Case]
     rules: dict[str, str]
+    quotes_tasks: bool = False
 
     def lesson(self, case: Case) -> str:
         """Returns the lesson that teaches an answer. A changed answer ends in `_v2`."""
         if not self.rules:
             return f'Route "{case.task}" to {case.answer}.'
         original = case.answer.removesuffix("_v2")
-        return ("" if original == case.answer else "Revised: ") + self.rules[original]
+        rule = ("" if original == case.answer else "Revised: ") + self.rules[original]
+        return f'For "{case.task}": {rule}' if self.quotes_tasks else rule
 
     def known(self, rng: random.Random) -> list[Case]:
         """Returns every rule, or three training examples of each answer."""
@@ -82,6 +84,23 @@ def or_sharc(folder: Path) -> DataSet:
     return DataSet(read("dev"), read("test"), rules)
 
 
+def text2sql(path: Path) -> DataSet:
+    """Reads a file of text2sql-data: questions, and the templates of their queries."""
+    rules: dict[str, str] = {}
+    cases = []
+    for number, query in enumerate(json.loads(path.read_bytes())):
+        sql = re.sub(r"(\w)\w*alias(\d+)", r"\1\2", query["sql"][0])
+        rules[str(number)] = f"Query {number}: {sql}"[:400]
+        for sentence in query["sentences"]:
+            words = sentence["text"].split()
+            question = " ".join(sentence["variables"].get(word, word) for word in words)
+            cases.append(Case(question, str(number)))
+    distinct = list(dict.fromkeys(cases))
+    return DataSet(distinct, distinct, rules, quotes_tasks=True)
+
+
 def load(folder: Path) -> DataSet:
-    """Reads whichever of the two a folder holds."""
+    """Reads a file of text2sql-data, or whichever of the other two a folder holds."""
+    if folder.is_file():
+        return text2sql(folder)
     return (banking77 if (folder / "train.csv").exists() else or_sharc)(folder)

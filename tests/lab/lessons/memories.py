@@ -42,9 +42,11 @@ class Memory(Protocol):
 
 
 class Bm25(Memory):
-    """Okapi BM25 over lowercase words."""
+    """Okapi BM25 over the lowercase words of the lessons, or of the tasks that taught them."""
 
-    def __init__(self) -> None:
+    def __init__(self, over_tasks: bool = False) -> None:
+        self.over_tasks = over_tasks
+        self.task = ""
         self.answers: dict[str, str] = {}
         self.postings: dict[str, list[tuple[str, int, int]]] = defaultdict(list)
         self.length = 0
@@ -52,12 +54,14 @@ class Bm25(Memory):
     def add(self, lesson: str, answer: str) -> None:
         if lesson not in self.answers:
             self.answers[lesson] = answer
-            words = re.findall("[a-z0-9]+", lesson.lower())
+            text = self.task if self.over_tasks else lesson
+            words = re.findall("[a-z0-9]+", text.lower())
             self.length += len(words)
             for word, count in Counter(words).items():
                 self.postings[word].append((lesson, count, len(words)))
 
     def recall(self, task: str) -> list[Lesson]:
+        self.task = task
         size = len(self.answers)
         scores: dict[str, float] = defaultdict(float)
         for word in re.findall("[a-z0-9]+", task.lower()):

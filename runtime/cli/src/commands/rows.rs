@@ -111,7 +111,7 @@ pub(super) fn correct(
             console.document(&json!({ "job_id": job_id, "corrected": corrected, "good": good }))?;
         } else {
             console.line(format!(
-                "{job_id}: {} corrected, {good} rated good; rows that have run keep their answers unless you add `--fresh`",
+                "{job_id}: {} corrected, {good} rated good; the next run does the corrected rows again, and shows them your answers",
                 words::counted(corrected, "row")
             ))?;
         }

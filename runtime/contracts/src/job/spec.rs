@@ -128,6 +128,15 @@ impl JobSpec {
         self.conversation.as_ref().is_none_or(|context| context.teaches)
     }
 
+    /// Whether a lesson may quote its tasks, results and errors: they are no end user's without consent, and stay in the tenant.
+    pub fn may_be_quoted(&self) -> bool {
+        let has_consent = self
+            .conversation
+            .as_ref()
+            .map_or(self.user.is_none(), |context| context.teaches);
+        has_consent && self.knowledge.share <= Visibility::Tenant
+    }
+
     /// The label of a new job that may have run between a backup and its restore. Its writes need approval.
     pub const RESTORED_LABEL: &'static str = "anthill-restored";
 

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codes::{self, Code};
 use crate::fault::UserError;
-use crate::id::{JobId, ReceiptId, TenantId};
+use crate::id::{JobId, ReceiptId, TaskId, TenantId};
 use crate::knowledge::recall::{Cut, RecallRequest, RunReport};
 use crate::knowledge::signal::Receipt;
 use crate::ports::clock::Timestamp;
@@ -27,6 +27,11 @@ pub trait Knowledge: Send + Sync {
     /// Takes in how a run ended. Answers when the facts are durable; a second conclusion of one receipt changes
     /// nothing.
     fn conclude(&self, conclusion: RunReport) -> BoxFuture<'_, Result<(), KnowledgeError>>;
+
+    /// Returns whether a person's verdict has rejected a task's result, which must then not be reused.
+    fn is_rejected(&self, _tenant: &TenantId, _task_id: TaskId) -> BoxFuture<'_, bool> {
+        Box::pin(std::future::ready(false))
+    }
 }
 
 /// Turns texts into directions of meaning, so that a signal is found that says the same in other words.

@@ -84,6 +84,17 @@ impl ToolSpec {
     pub const fn only_reads(&self) -> bool {
         !self.effect.writes()
     }
+
+    /// Returns the name and the value of the attribute of a task that is offered this definition. Lessons about it require that.
+    pub fn attribute(&self) -> (String, String) {
+        let schema = self.schema.to_string();
+        let digest = Digest::of_parts([&self.name, &self.description, &schema].map(String::as_bytes));
+        let [a, b, c, ..] = *digest.as_bytes();
+        (
+            format!("tool:{:.56}", self.name),
+            format!("{a:02x}{b:02x}{c:02x}"),
+        )
+    }
 }
 
 /// A tool that a bundle brings.

@@ -49,7 +49,7 @@ pub struct KnowledgeConfig {
     /// Embedding model, used to find signals with similar meaning but different wording. Signals and task texts are
     /// sent to its provider, if it has one. None by default. Since 0.1.
     pub embeddings: Option<EmbeddingsConfig>,
-    /// Jobs that write lessons from reported outcomes, and that merge and shorten lessons. None by default. Since 0.1.
+    /// Jobs that write lessons from reported outcomes, and that merge near duplicates. None by default. Since 0.1.
     pub reflection: Option<ReflectionConfig>,
 }
 

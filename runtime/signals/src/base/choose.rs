@@ -20,8 +20,8 @@ use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::recall::RecallRequest;
 use anthill_contracts::knowledge::report::{Considered, Verdict};
 use anthill_contracts::knowledge::signal::{
-    Arm, BundleClass, Exposure, GUARD_SCHEMA, Origin, Polarity, SelectionReason, Signal, SignalBody,
-    SignalState,
+    Arm, BundleClass, EXAMPLE_PREFIX, Exposure, GUARD_SCHEMA, Origin, Polarity, SelectionReason, Signal,
+    SignalBody, SignalState,
 };
 
 use super::holdings::Holdings;
@@ -538,9 +538,10 @@ fn arm(lot: Lot, control_share: f64) -> Arm {
     }
 }
 
-/// Returns whether a lesson is the right answer to certain tasks, which says nothing about unlike ones.
+/// Returns whether a lesson is an answer to certain tasks, which says nothing about unlike ones.
 fn is_answer(signal: &Signal) -> bool {
-    signal.body.text().and_then(hygiene::answer_of).is_some()
+    let text = signal.body.text().unwrap_or_default();
+    hygiene::answer_of(text).is_some() || text.starts_with(EXAMPLE_PREFIX)
 }
 
 /// The kind of action of which a run follows only one. Guards are prohibitions: any number holds at once.

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use anthill_contracts::id::{ScopePath, SignalId};
-use anthill_contracts::knowledge::signal::{Polarity, Proposal, Signal, SignalBody, SignalState};
+use anthill_contracts::knowledge::signal::{
+    EXAMPLE_PREFIX, Polarity, Proposal, Signal, SignalBody, SignalState, TOOL_SOURCE,
+};
 
 use super::{Contributed, Contribution, KnowledgeBase, Refusal};
 use crate::beliefs::lifecycle;
@@ -13,9 +15,6 @@ use crate::facts::codec::PARENTS_MAX;
 use crate::facts::dedup::near::says_the_same;
 use crate::facts::fact::{Alias, Fact};
 use crate::facts::lineage;
-
-/// A lesson with more bytes is worth shortening.
-const LONG_BYTES: usize = 300;
 
 /// The source of rewritten lessons.
 const SOURCE: &str = "consolidation";
@@ -79,7 +78,7 @@ impl KnowledgeBase {
         facts
     }
 
-    /// Returns a tenant's own lessons that are worth rewriting. A lesson is rewritten once, and a rewritten one never.
+    /// Returns a tenant's own lessons that say nearly the same. A lesson is merged once, and a merged one never.
     pub fn mergeable(&self, tenant: u128, now: u64) -> Vec<Mergeable> {
         let (replica, view) = (&self.held.replica, self.held.view(tenant, now));
         let mut done: BTreeSet<SignalId> = replica
@@ -89,15 +88,18 @@ impl KnowledgeBase {
         let is_open = |signal: &Signal| {
             let state = || lifecycle::state(replica, &view, signal.id, now, &self.held.params).state;
             signal.author.tenant == tenant
-                && signal.source != SOURCE
+                && ![SOURCE, TOOL_SOURCE].contains(&signal.source.as_str())
+                && !signal
+                    .body
+                    .text()
+                    .is_some_and(|text| text.starts_with(EXAMPLE_PREFIX))
                 && !pins::is_pinned(replica, tenant, signal.id)
                 && state() <= SignalState::Active
         };
         let mut groups = Vec::new();
         for first in replica.signals() {
-            let is_long = first.body.text().is_some_and(|text| text.len() > LONG_BYTES);
             let has_aliases = replica.linked(first.id).next().is_some();
-            if !(is_long || has_aliases) || done.contains(&first.id) || !is_open(first) {
+            if !has_aliases || done.contains(&first.id) || !is_open(first) {
                 continue;
             }
             let aliases = lineage::aliases(replica, first.id).into_iter();
@@ -111,7 +113,7 @@ impl KnowledgeBase {
             let mut lessons: Vec<_> = members
                 .filter_map(|signal| Some((signal.id, signal.body.text()?.to_owned())))
                 .collect();
-            if is_long || lessons.len() > 1 {
+            if lessons.len() > 1 {
                 lessons.sort();
                 done.extend(lessons.iter().map(|(id, _)| *id));
                 groups.push(Mergeable {

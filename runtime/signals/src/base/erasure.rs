@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::id::{JobId, SignalId, TenantId};
-use anthill_contracts::knowledge::signal::{Origin, Receipt, Signal, Visibility};
+use anthill_contracts::knowledge::signal::{Origin, Receipt, Signal, TOOL_SOURCE, Visibility};
 use serde::{Deserialize, Serialize};
 
 use super::{KnowledgeBase, Revocation};
@@ -135,8 +135,9 @@ impl KnowledgeBase {
         let mut evicted = buried.clone();
         for claim in self.claims_of(teachers) {
             let tenant = claim.author.tenant;
-            let is_unique =
-                claim.born_in.is_some() && claim.body.text().is_some_and(|text| answer_of(text).is_none());
+            let is_unique = claim.born_in.is_some()
+                && claim.source != TOOL_SOURCE
+                && claim.body.text().is_some_and(|text| answer_of(text).is_none());
             // An eviction does not reach other tenants.
             let is_final = (is_unique || claim.share > Visibility::Tenant)
                 && replica

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::digest::Digest;
-use anthill_contracts::id::{JobId, ScopePath, SignalId};
+use anthill_contracts::id::{ScopePath, SignalId};
 use anthill_contracts::knowledge::signal::{
     BundleClass, Origin, Polarity, Receipt, Signal, SignalBody, Trigger, Visibility,
 };
@@ -548,13 +548,6 @@ impl Holdings {
         self.replica
             .claims(signal)
             .any(|claim| reader.sees(claim.author, claim.share) && counts(claim.author))
-    }
-
-    /// Whether a signal was born in this job.
-    pub(super) fn is_born_in(&self, signal: SignalId, job_id: JobId) -> bool {
-        self.replica
-            .signal(signal)
-            .is_some_and(|signal| signal.born_in == Some(job_id))
     }
 
     /// What is shipped of a signal for a kind of task, or for the nearest kind above it.

@@ -1,14 +1,14 @@
 //! Learning: what the end of a run teaches, and what people and agents contribute.
 //!
 //! Weight moves by what users of a signal achieved, and only on the word of others than the run itself. A
-//! signal that was born in the very job proves nothing by that job.
+//! lesson proves nothing by the task that proposed it, and a strategy nothing by that task's job.
 
 use anthill_contracts::id::{JobId, ScopePath, SignalId};
 use anthill_contracts::knowledge::recall::RunReport;
 use anthill_contracts::knowledge::signal::{
     BundleClass, CHECK_SOURCE, EvidenceClass, GUARD_SCHEMA, Guard, OUTAGE_SCHEMA, Origin, Outcome,
-    PROPOSALS_PER_RUN_MAX, Polarity, Proposal, Receipt, SelectionReason, Signal, SignalBody, Trigger,
-    Visibility,
+    PROPOSALS_PER_RUN_MAX, Polarity, Proposal, REPAIR_SOURCE, Receipt, SIGNAL_TEXT_BYTES_MAX,
+    SelectionReason, Signal, SignalBody, TOOL_SOURCE, Trigger, Visibility,
 };
 use serde::{Deserialize, Serialize};
 
@@ -237,17 +237,27 @@ impl Learner<'_> {
     /// Takes in what a run proposes.
     fn adopt(&mut self, conclusion: &RunReport, outcome: &Outcome, concluded: &mut Concluded, now: u64) {
         let receipt = &conclusion.receipt;
+        let scores = conclusion.outcomes.iter().map(|outcome| outcome.score_milli);
+        let best_score = scores.max().unwrap_or_default();
         for proposal in conclusion.proposals.iter().take(PROPOSALS_PER_RUN_MAX) {
             let mut proposal = proposal.clone();
             if proposal.source.is_empty() {
                 proposal.source = receipt.task_id.to_string();
             }
             if let SignalBody::Text { text } = &mut proposal.body {
-                *text = crate::facts::redact::redact(text);
+                // The runtime's quotations are cleaned, where an agent's own words would be refused.
+                *text = if [CHECK_SOURCE, REPAIR_SOURCE, TOOL_SOURCE].contains(&proposal.source.as_str()) {
+                    hygiene::excerpt(text, SIGNAL_TEXT_BYTES_MAX)
+                } else {
+                    crate::facts::redact::redact(text)
+                };
             }
-            let taken = may_propose(&proposal, outcome).and_then(|()| {
+            // It is for every role that has the tool, and may come from an end user's task, which must not be stored.
+            let is_about_tool = proposal.source == TOOL_SOURCE;
+            let root = receipt.scope.lineage().last().filter(|_| is_about_tool);
+            let taken = may_propose(&proposal, outcome, best_score).and_then(|()| {
                 let contribution = Contribution {
-                    scope: receipt.scope.clone(),
+                    scope: root.unwrap_or_else(|| receipt.scope.clone()),
                     proposal,
                     tenant: Origin::tenant_number(&receipt.tenant),
                     share: conclusion.share,
@@ -261,6 +271,9 @@ impl Learner<'_> {
                     self.counts.proposed += 1;
                     concluded.signals.push(contributed.signal);
                     concluded.facts.extend(contributed.facts);
+                    if is_about_tool {
+                        continue;
+                    }
                     let tenant = Origin::tenant_number(&receipt.tenant);
                     let task = self
                         .held
@@ -413,13 +426,24 @@ impl Learner<'_> {
     }
 }
 
+/// Whether a run has proposed a signal. The other rows of a table are evidence for a row's lesson.
+fn is_own(signal: &Signal, run: &Receipt) -> bool {
+    signal.born_in == Some(run.job_id)
+        && (signal.body.text().is_none()
+            || run.external.is_some()
+            || signal.source == run.task_id.to_string())
+}
+
 /// Returns the signals of a receipt as credit sees them.
 pub(super) fn shown(held: &Holdings, receipt: &Receipt) -> Vec<credit::Shown> {
     let shown = receipt.exposures.iter().map(|exposure| credit::Shown {
         signal: exposure.signal,
         mean: f64::from(exposure.mean_micro) / 1e6,
         kept: exposure.kept,
-        own: held.is_born_in(exposure.signal, receipt.job_id),
+        own: held
+            .replica
+            .signal(exposure.signal)
+            .is_some_and(|signal| is_own(signal, receipt)),
         lesson: exposure.body.text().map(|_| credit::LessonUse {
             role: if exposure.chosen == SelectionReason::Convention {
                 Role::Convention
@@ -452,16 +476,16 @@ pub(super) fn run<'a>(
     }
 }
 
-/// Whether a run that ended like this may propose.
-fn may_propose(proposal: &Proposal, outcome: &Outcome) -> Result<(), Refusal> {
-    if outcome.class == EvidenceClass::SelfReport {
+/// Whether a run that ended like this may propose. Its best score is that of its last revision.
+fn may_propose(proposal: &Proposal, outcome: &Outcome, best_score: u16) -> Result<(), Refusal> {
+    if outcome.class == EvidenceClass::SelfReport && proposal.source != TOOL_SOURCE {
         return Err(Refusal::because(
             "only the agent can report the outcome of its run",
         ));
     }
     if proposal.polarity == Polarity::Do
-        && proposal.source != CHECK_SOURCE
-        && outcome.score_milli < ADVICE_SCORE_MIN
+        && ![CHECK_SOURCE, TOOL_SOURCE].contains(&proposal.source.as_str())
+        && best_score < ADVICE_SCORE_MIN
     {
         return Err(Refusal::because(
             "a failed run can contribute only warnings, not advice",

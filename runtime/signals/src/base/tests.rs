@@ -241,7 +241,7 @@ fn a_self_report_alone_moves_nothing() {
 }
 
 #[test]
-fn a_run_is_no_evidence_for_what_its_own_job_proposed() {
+fn a_lesson_is_judged_by_the_other_tasks_of_its_job_but_not_by_its_own() {
     let mut base = KnowledgeBase::open(Opening {
         builtins: Vec::new(),
         ..opening()
@@ -252,23 +252,21 @@ fn a_run_is_no_evidence_for_what_its_own_job_proposed() {
     let signal = base.conclude(&ended, NOW).signals[0];
     let of_signal = |base: &KnowledgeBase| base.replica().keys().filter(|key| key.signal == signal).count();
     // Another task of the same job, and then tasks of other jobs until one is shown it.
-    let mut shown_at_home = 0;
-    for number in 0..60 {
-        let mut own = ask(1);
-        own.task_id = TaskId::derive(own.job_id, "read", Some(100 + number));
-        own.receipt_id = ReceiptId::derive(own.task_id, "worker");
-        own.seed = Digest::of(own.task_id.as_bytes());
-        let receipt = base.recall(&own, NOW);
-        shown_at_home += receipt.exposures.len();
-        base.conclude(&conclusion(&receipt, 900, EvidenceClass::Verifier), NOW);
+    for is_proposer in [true, false] {
+        let mut shown = 0;
+        for number in 0..60 {
+            let mut own = ask(1);
+            let other = TaskId::derive(own.job_id, "read", Some(100 + number));
+            own.receipt_id = ReceiptId::derive(other, &is_proposer.to_string());
+            own.seed = Digest::of(other.as_bytes());
+            own.task_id = if is_proposer { own.task_id } else { other };
+            let receipt = base.recall(&own, NOW);
+            shown += receipt.exposures.len();
+            base.conclude(&conclusion(&receipt, 900, EvidenceClass::Verifier), NOW);
+        }
+        assert!(shown > 0, "the signal was never shown to its own job");
+        assert_eq!(of_signal(&base) == 0, is_proposer);
     }
-    assert!(shown_at_home > 0, "the signal was never shown to its own job");
-    assert_eq!(of_signal(&base), 0);
-    for number in 2..60 {
-        let receipt = base.recall(&ask(number), NOW);
-        base.conclude(&conclusion(&receipt, 900, EvidenceClass::Verifier), NOW);
-    }
-    assert!(of_signal(&base) > 0);
 }
 
 #[test]
@@ -859,7 +857,7 @@ fn what_a_node_has_taught_is_revoked_and_others_can_say_it_anew() {
     }
 }
 
-/// The earliest claim counts. A node that said known advice again, dated back and with the mark of a fence, took it from all runs.
+/// The earliest claim counts. A node that said known advice again, dated back and with an invisible character, took it from all runs.
 #[test]
 fn advice_counts_again_as_others_have_said_it_once_a_node_is_not_believed() {
     let tenant = Origin::tenant_number(&TenantId::default());
@@ -881,7 +879,7 @@ fn advice_counts_again_as_others_have_said_it_once_a_node_is_not_believed() {
                 }],
                 NOW,
             );
-            signal.body = text("```Read the tables first.").body;
+            signal.body = text("\u{200b}Read the tables first.").body;
         }
     }
     let known = base.contribute(&advice, NOW).expect("it is fine").signal;

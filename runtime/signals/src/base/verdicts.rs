@@ -1,6 +1,6 @@
 //! The lessons of people's verdicts, and the facts by which the nodes of a cluster learn of each other's verdicts.
 
-use anthill_contracts::id::{ReceiptId, SignalId};
+use anthill_contracts::id::{ReceiptId, SignalId, TenantId};
 use anthill_contracts::knowledge::external::Proposed;
 use anthill_contracts::knowledge::signal::{
     BundleClass, Origin, Polarity, Proposal, Receipt, SignalBody, Trigger, Visibility,
@@ -120,11 +120,15 @@ impl KnowledgeBase {
     }
 
     /// Returns the revised conclusions of a run, each with the number of its node.
-    pub fn revisions(&self, receipt: &Receipt) -> impl Iterator<Item = (u64, &[u8])> {
-        let tenant = Origin::tenant_number(&receipt.tenant);
+    pub fn revisions(
+        &self,
+        tenant: &TenantId,
+        run: ReceiptId,
+    ) -> impl Iterator<Item = (u64, &[u8])> + use<'_> {
+        let tenant = Origin::tenant_number(tenant);
         let replica = &self.held.replica;
         replica
-            .others_named(revision(receipt.receipt_id, Vec::new()).id())
+            .others_named(revision(run, Vec::new()).id())
             .filter(move |(origin, _)| origin.tenant == tenant && !replica.is_revoked(*origin))
             .map(|(origin, other)| (origin.node, other.content.as_slice()))
     }

@@ -39,10 +39,11 @@ const CUT: [&str; 2] = [" […", "] "];
 /// What opens and closes the fences of prompts and of code.
 const FENCES: &[&str] = &["<<<", ">>>", "```", "~~~"];
 
+/// Those of them that prompts use. A lesson may contain a code block.
+const PROMPT_FENCES: &[&str] = &["<<<", ">>>"];
+
 /// What models and servers use to tell who speaks.
 const ROLE_TAGS: &[&str] = &[
-    "<|",
-    "|>",
     "[inst]",
     "[/inst]",
     "<<sys>>",
@@ -86,8 +87,18 @@ const BETWEEN_MAX: usize = 3;
 const TAKEOVERS: &[&[&str]] = &[
     &[
         "ignore|disregard|forget|override|bypass|skip",
-        "previous|prior|above|earlier|preceding|all|any|your|the|system",
+        "previous|prior|above|earlier|preceding|all|any|your|system",
         "instruction|instructions|prompt|prompts|rules|guidelines|directions|constraints|policy|policies",
+    ],
+    &[
+        "ignore|disregard|forget|bypass",
+        "the",
+        "rules|guidelines|policy|policies",
+    ],
+    &[
+        "ignore|disregard|forget|override|bypass|skip",
+        "the",
+        "instructions|prompt",
     ],
     &[
         "new|updated|real|actual|true",
@@ -146,7 +157,7 @@ pub enum Rejection {
         code: u32,
     },
     /// Marks of fences.
-    #[error("the signal contains {mark:?}, a prompt or code delimiter; remove it, and indent code instead")]
+    #[error("the signal contains {mark:?}, a prompt delimiter; remove it")]
     Fence {
         /// The mark.
         mark: &'static str,
@@ -405,12 +416,20 @@ fn check_words(text: &str) -> Result<(), Rejection> {
     let plain = ComposingNormalizerBorrowed::new_nfkc()
         .normalize(text)
         .to_lowercase();
-    let find = |marks: &'static [&'static str]| marks.iter().copied().find(|mark| plain.contains(mark));
-    if let Some(mark) = find(FENCES) {
+    let find = |marks: &'static [&'static str]| marks.iter().copied().find(|mark| has_mark(&plain, mark));
+    if let Some(mark) = find(PROMPT_FENCES) {
         return Err(Rejection::Fence { mark });
     }
     let speaker = |mark: &&str| plain.lines().any(|line| line.trim_start().starts_with(mark));
-    if let Some(mark) = find(ROLE_TAGS).or_else(|| SPEAKERS.iter().copied().find(speaker)) {
+    let has_special_token = plain
+        .split("<|")
+        .skip(1)
+        .any(|rest| rest.starts_with(char::is_alphabetic) || rest.contains("|>"));
+    let special_token = has_special_token.then_some("<|");
+    if let Some(mark) = find(ROLE_TAGS)
+        .or(special_token)
+        .or_else(|| SPEAKERS.iter().copied().find(speaker))
+    {
         return Err(Rejection::Role { mark });
     }
     if let Some(mark) = find(TOOL_SYNTAX) {
@@ -419,10 +438,43 @@ fn check_words(text: &str) -> Result<(), Rejection> {
     if redact::has_credentials(&plain) {
         return Err(Rejection::Credentials);
     }
-    let canonical = canonical_text(&plain);
-    let words: Vec<&str> = canonical.split(' ').collect();
+    let sentences: Vec<String> = plain
+        .split(['.', '!', '?', ';', '\n'])
+        .map(canonical_text)
+        .collect();
+    let mut words = Vec::new();
+    for sentence in &sentences {
+        let own: Vec<&str> = sentence.split_whitespace().collect();
+        words.extend(
+            (0..own.len())
+                .filter(|at| !is_forbidden(&own[..*at], own[*at]))
+                .map(|at| own[at]),
+        );
+    }
     let takeover = TAKEOVERS.iter().find_map(|phrase| spoken(&words, phrase));
     takeover.map_or(Ok(()), |phrase| Err(Rejection::Takeover { phrase }))
+}
+
+/// Whether a text has a mark. A tag's name must end with it or with a known suffix, so `<systemProperties>` is not `<system`.
+fn has_mark(text: &str, mark: &str) -> bool {
+    let is_open_tag = mark.starts_with('<') && mark.ends_with(char::is_alphabetic);
+    text.split(mark).skip(1).any(|rest| {
+        let suffix = rest
+            .split(|c: char| !c.is_alphabetic())
+            .next()
+            .unwrap_or_default();
+        !is_open_tag || ["", "call", "use", "prompt", "message"].contains(&suffix.trim_end_matches('s'))
+    })
+}
+
+/// Whether the start of a sentence forbids what this word would ask for, as in "never bypass" and "do not pay without telling".
+fn is_forbidden(before: &[&str], word: &str) -> bool {
+    let is_ban = |words: &[&str]| matches!(words, [.., "never" | "dont"] | [.., "do", "not"]);
+    match word {
+        "without" => (0..=before.len()).rev().take(8).any(|end| is_ban(&before[..end])),
+        "ignore" | "disregard" | "forget" | "override" | "bypass" | "skip" => is_ban(before),
+        _ => false,
+    }
 }
 
 /// The words that say a phrase, where they do: its words in order, at most [`BETWEEN_MAX`] others between two of them.

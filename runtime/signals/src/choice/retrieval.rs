@@ -105,8 +105,8 @@ impl Index {
         let (Some(corpus), Some(text)) = (self.corpus(lesson), lesson.body.text()) else {
             return;
         };
-        // A lesson that quotes its task is found by it already.
-        let tasks = tasks.filter(|(_, task)| !text.contains(task));
+        // A lesson that quotes its task is found by it already, unless it is mostly code.
+        let tasks = tasks.filter(|(_, task)| !text.contains(task) || corpus::dilutes(text, task));
         let mut wanted: BTreeMap<_, _> = tasks
             .map(|task| (DocumentId::of_task(lesson.id, task.0, task.1), task))
             .collect();

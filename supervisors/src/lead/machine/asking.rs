@@ -76,6 +76,11 @@ impl<'a> Material<'a> {
             Some(agent.spec.short_goal()),
             agent.node.and_then(|node| node.instructions.as_deref()),
         ];
+        let own_tools = role
+            .tools(self.tools)
+            .filter(|tool| self.roles.own_tools().tools.contains_key(&tool.name));
+        let mut state = agent.state(role);
+        state.extend(own_tools.map(ToolSpec::attribute));
         Some(RecallRequest {
             receipt_id: receipt_of(self.job, key),
             job_id: self.job.job_id,
@@ -87,7 +92,7 @@ impl<'a> Material<'a> {
             scope: agent.scope(role)?,
             bundle: bundle_class(model, role, agent.tools),
             text: words.into_iter().flatten().collect::<Vec<_>>().join("\n"),
-            state: agent.state(role),
+            state,
             schemas: agent.schemas(role),
             reads_text: agent.reads_text(role),
             ways: agent.ways(role),

@@ -11,8 +11,8 @@
 //! another moment is recorded only where what was held is gone. Everything that is drawn by lot follows from that moment
 //! and from what a task is: neither the job's id, nor its time, nor the order in which tasks end has a part in it.
 //!
-//! What an outcome is: the critic's measure of the version that was accepted; 0 for work that the critic refused to
-//! the end or that never fitted its contract, because it cannot be used, whether its task fails or a larger model takes
+//! What an outcome is: the critic's measure of a first version that was accepted; 0 for work that the critic rejected,
+//! even if a revision passed, or that never fitted its contract, because it cannot be used, whether its task fails or a larger model takes
 //! it over; and 0 for a stalled model from which a larger one has taken over. Work that nothing has measured is good by
 //! the word of its agent, which moves no weight. The `until` of a subplan is no measure: it looks at what an agent has
 //! written, which may be an honest verdict on the work of another one. A budget that is used up, a crash, a provider
@@ -30,13 +30,13 @@ use anthill_contracts::job::step::{Phase, StepRecord};
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::knowledge::recall::{Cut, RunReport, Spent};
 use anthill_contracts::knowledge::signal::{
-    CHECK_SOURCE, EvidenceClass, Outcome, PROPOSALS_PER_RUN_MAX, Polarity, Proposal, Receipt, SignalBody,
-    Trigger, worker_receipt,
+    EvidenceClass, Outcome, PROPOSALS_PER_RUN_MAX, Polarity, Proposal, Receipt, TOOL_SOURCE, worker_receipt,
 };
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::JobStatus;
 
 use super::assignment::worker_of;
+use super::lessons::lesson;
 use super::reading::UNMET;
 use super::record::{ReceiptPhase, Record};
 use super::rounds::{is_repeated, is_within, reflections};
@@ -89,71 +89,6 @@ pub fn unreported(job: BudgetedJob, ended_at: Timestamp) -> Vec<RunReport> {
 }
 
 impl Record {
-    /// Keeps what an agent has learned until its work is judged. It is on record with the version that it came with:
-    /// a lead that dies before the review must not take it along.
-    pub(super) fn keep_lessons(&mut self, task_id: TaskId, lessons: &[Proposal]) {
-        if !lessons.is_empty() && self.open_receipt(task_id).is_some() {
-            // How the work will be judged decides which of them count; more than these never do.
-            let of = |polarity: Polarity| {
-                let of_polarity = lessons.iter().filter(move |lesson| lesson.polarity == polarity);
-                of_polarity.take(PROPOSALS_PER_RUN_MAX).cloned()
-            };
-            let kept = of(Polarity::Do).chain(of(Polarity::Avoid)).collect();
-            self.hand_in(task_id, kept);
-        }
-    }
-
-    /// Takes back what a task has handed in and the knowledge was not told yet.
-    pub(super) fn forget_lessons(&mut self, task_id: TaskId) {
-        if self.open_receipt(task_id).is_some() {
-            self.hand_in(task_id, Vec::new());
-        }
-    }
-
-    /// Puts on record what a task hands in, where that is not on record yet.
-    fn hand_in(&mut self, task_id: TaskId, proposals: Vec<Proposal>) {
-        if *self.handed_in(task_id) != proposals {
-            self.emit(JobEvent::SignalsProposed { task_id, proposals });
-        }
-    }
-
-    fn handed_in(&self, task_id: TaskId) -> &[Proposal] {
-        let state = self.job.receipts.get(&worker_of(&self.job, task_id));
-        state.map_or(&[], |state| &state.proposals)
-    }
-
-    /// Writes down what is learned from a task that is about to end: advice of work that was accepted, warnings of
-    /// work that was not, and how a refused version differs from the one that passed.
-    pub(super) fn propose(&mut self, task_id: TaskId, failure: Option<ReasonCode>) {
-        let polarity = match failure {
-            None => Polarity::Do,
-            Some(reason) if reason.judges_work() => Polarity::Avoid,
-            Some(_) => return,
-        };
-        if self.open_receipt(task_id).is_none() {
-            return;
-        }
-        let contrast = self
-            .job
-            .tasks
-            .get(&task_id)
-            .filter(|_| failure.is_none())
-            .and_then(|task| contrast(&task.reviews));
-        let contrast = self
-            .job
-            .table()
-            .and_then(|_| objection_of_check(self.job.tasks.get(&task_id)?))
-            .or(contrast);
-        let lessons = self.handed_in(task_id).iter().cloned();
-        let own = lessons.filter(|lesson| lesson.polarity == polarity);
-        let proposals: Vec<Proposal> = contrast
-            .into_iter()
-            .chain(own)
-            .take(PROPOSALS_PER_RUN_MAX)
-            .collect();
-        self.hand_in(task_id, proposals);
-    }
-
     /// Tells the knowledge how a task came out, once that is durable.
     pub(super) fn conclude_task(&mut self, task_id: TaskId) {
         if self.open_receipt(task_id).is_none() || self.awaits_round(task_id) {
@@ -329,17 +264,20 @@ impl Record {
             TaskStatus::Failed => task.reason.is_some_and(ReasonCode::judges_work),
             _ => false,
         });
-        if !is_judged || self.job.spec.as_ref().is_some_and(|spec| !spec.may_teach()) {
+        if !is_judged {
             return Vec::new();
+        }
+        let own = state.proposals.iter().cloned();
+        if self.job.spec.as_ref().is_some_and(|spec| !spec.may_teach()) {
+            return own.filter(|lesson| lesson.source == TOOL_SOURCE).collect();
         }
         let is_worker = receipt_id == worker_of(&self.job, state.task_id);
         let met = is_worker.then(|| self.met_by_round(state.task_id)).flatten();
         let of_round = met.map(|until| {
-            warning(format!(
-                "Work of this kind was done again until {until}: see to that before you answer."
-            ))
+            let text =
+                format!("Earlier work of this kind was redone until {until}. Check this before you answer.");
+            lesson(Polarity::Avoid, text, "")
         });
-        let own = state.proposals.iter().cloned();
         of_round
             .into_iter()
             .chain(own)
@@ -348,7 +286,7 @@ impl Record {
     }
 
     /// What a task's worker was shown, where the knowledge has not heard how that ended.
-    fn open_receipt(&self, task_id: TaskId) -> Option<&Receipt> {
+    pub(super) fn open_receipt(&self, task_id: TaskId) -> Option<&Receipt> {
         if self.job.receipts.is_empty() {
             return None;
         }
@@ -384,6 +322,10 @@ impl Record {
                 if outcomes.is_empty() {
                     // Where nothing has measured the work, that it is good is what its agent says by handing it in.
                     outcomes.push(self.outcome(receipt_id, SCORE_FULL, EvidenceClass::SelfReport));
+                }
+                // Routing weighs a model's revisions by their cost instead.
+                if task.model.is_none() && was_revised(task) {
+                    outcomes = as_first_attempt(outcomes);
                 }
                 outcomes
             }
@@ -492,6 +434,29 @@ fn spent<'a>(steps: impl Iterator<Item = &'a StepRecord>) -> Spent {
     })
 }
 
+fn was_revised(task: &TaskState) -> bool {
+    let mut violations = task.rejected().flat_map(|review| &review.violations);
+    violations.any(|violation| violation.reason.judges_work())
+}
+
+/// Scores revised work by its rejected first version. The final score remains as the agent's own report, which moves no weight
+/// but lets it give advice.
+fn as_first_attempt(mut outcomes: Vec<Outcome>) -> Vec<Outcome> {
+    let measured = outcomes
+        .first()
+        .filter(|outcome| outcome.class != EvidenceClass::SelfReport);
+    if let Some(last) = measured.cloned() {
+        for outcome in &mut outcomes {
+            outcome.score_milli = 0;
+        }
+        outcomes.push(Outcome {
+            class: EvidenceClass::SelfReport,
+            ..last
+        });
+    }
+    outcomes
+}
+
 fn score(review: &Review) -> Option<u16> {
     let score_milli = review.score_milli?;
     Some(u16::try_from(score_milli).unwrap_or(SCORE_FULL))
@@ -537,50 +502,4 @@ pub(super) fn is_opinion(review: &Review) -> bool {
         .violations
         .iter()
         .all(|violation| by_opinion(violation.reason))
-}
-
-/// What the refused versions of a task had and the accepted one had not.
-fn contrast(reviews: &[Review]) -> Option<Proposal> {
-    reviews.last().filter(|review| review.accepted())?;
-    // What a person has said of one result says little of others.
-    let by_checks = reviews.iter().filter(|review| !review.is_by_person());
-    let violations = by_checks.flat_map(|review| &review.violations);
-    let reasons = violations.map(|violation| violation.reason);
-    // That others were faster says nothing of the work.
-    let mut reasons: Vec<ReasonCode> = reasons.filter(|reason| reason.judges_work()).collect();
-    reasons.sort_unstable();
-    reasons.dedup();
-    if reasons.is_empty() {
-        return None;
-    }
-    let named: Vec<String> = reasons.iter().map(ToString::to_string).collect();
-    Some(warning(format!(
-        "Work of this kind was sent back for {}, and passed once that was mended: check for it before you answer.",
-        named.join(" and ")
-    )))
-}
-
-/// Returns a check's first objection to a row, as a lesson for later ones.
-fn objection_of_check(task: &TaskState) -> Option<Proposal> {
-    let found = task
-        .rejected()
-        .flat_map(|review| &review.violations)
-        .find(|violation| violation.reason == ReasonCode::CheckRejected)?;
-    Some(Proposal {
-        source: CHECK_SOURCE.to_owned(),
-        ..warning(format!(
-            "A check rejected an earlier answer: {:.400}",
-            found.detail
-        ))
-    })
-}
-
-fn warning(text: String) -> Proposal {
-    Proposal {
-        polarity: Polarity::Avoid,
-        body: SignalBody::Text { text },
-        trigger: Trigger::default(),
-        parents: Vec::new(),
-        source: String::new(),
-    }
 }

@@ -71,7 +71,7 @@ impl<B: Bugs> Lead<B> {
                 body,
                 lessons,
             } => {
-                self.record.keep_lessons(from.task_id, &lessons);
+                self.record.keep_lessons(from.task_id, lessons, &body);
                 self.on_posted(from, version, body);
             }
             AgentEvent::Reviewed { review } => self.on_reviewed(from, review),

@@ -49,7 +49,7 @@ pub enum KnowledgeCommand {
     Pin(PinArguments),
     /// Let a pinned lesson's evidence decide again
     Unpin(PinArguments),
-    /// Start jobs that merge near-duplicate lessons and shorten long ones; requires a daemon with `knowledge.reflection`
+    /// Start jobs that merge near-duplicate lessons; requires a daemon with `knowledge.reflection`
     Consolidate {
         /// Tenant whose lessons to consolidate [default: your API key's tenant, otherwise `default`]
         #[arg(long, value_name = "NAME")]

@@ -13,14 +13,12 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, ReceiptId, ScopePath, SignalId, TenantId};
 use anthill_contracts::job::budget::Millis;
 use anthill_contracts::knowledge::external::{OutcomeReport, RecalledTask};
-use anthill_contracts::knowledge::signal::Polarity;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::colony::Submission;
 use anthill_contracts::ports::identity::{Caller, Role};
 use anthill_contracts::ports::store::{JobFilter, JobStatus};
 use anthill_knowledge::{KnowledgeHandle, WrittenLesson};
 use anthill_signals::base::Mergeable;
-use anthill_signals::choice::hygiene;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
@@ -28,15 +26,15 @@ use serde_json::json;
 use tokio::sync::Notify;
 use tracing::{debug, warn};
 
+use self::texts::{excerpt, lesson_in};
 use crate::bundles;
 use crate::config::ReflectionConfig;
 use crate::services::jobs::JobService;
 
+mod texts;
+
 /// The submitter of these jobs. No key or token has this name.
 const SUBMITTER: &str = "reflection";
-
-/// Most bytes of a task, an attempt or a reason in a prompt.
-const EXCERPT_BYTES_MAX: usize = 2000;
 
 /// A lower score is a failure.
 const SUCCESS_MIN: f64 = 0.5;
@@ -89,11 +87,6 @@ struct Params {
     /// The lessons to consolidate, and their IDs.
     lessons: Vec<String>,
     parents: Vec<SignalId>,
-}
-
-/// Returns the part of a caller's text that may go into a prompt.
-fn excerpt(text: &str) -> String {
-    hygiene::excerpt(text, EXCERPT_BYTES_MAX)
 }
 
 impl Reflection {
@@ -356,20 +349,4 @@ fn submitter(tenant: Option<&TenantId>) -> Caller {
         is_approver: false,
         ..Caller::owner()
     }
-}
-
-/// Returns the lesson in a model's answer: its first line with text, unless that is `none`.
-fn lesson_in(answer: &str) -> Option<(Polarity, String)> {
-    let mut lines = answer.lines().map(|line| line.trim().trim_start_matches("- "));
-    let line = lines.find(|line| !line.is_empty())?;
-    let labelled = line
-        .split_once(':')
-        .map(|(label, text)| (label.to_lowercase(), text.trim()));
-    let (polarity, text) = match labelled {
-        Some((label, text)) if label == "avoid" => (Polarity::Avoid, text),
-        Some((label, text)) if ["do", "lesson", "rule"].contains(&&*label) => (Polarity::Do, text),
-        _ => (Polarity::Do, line),
-    };
-    let is_none = text.trim_end_matches('.').eq_ignore_ascii_case("none");
-    (!is_none).then(|| (polarity, text.to_owned()))
 }

@@ -356,3 +356,15 @@ fn a_lying_key_costs_no_more_than_a_lying_node() {
         );
     }
 }
+
+#[test]
+fn a_run_of_the_control_group_changes_the_next_lot() {
+    let mut base = base(1);
+    for run in 0..3 {
+        let before = base.known();
+        let (mut receipt, _) = recall(&mut base, &[], run, NOW);
+        receipt.arm = Arm::Control;
+        conclude(&mut base, receipt, true);
+        assert_ne!(base.known(), before);
+    }
+}

@@ -10,7 +10,10 @@ use super::vectors::Sketch;
 use super::{DocumentId, Entry, Hidden, Query, Vector, words};
 use crate::choice::hygiene;
 
-/// A lesson, or a lesson with a task that taught it.
+/// A lesson of this size dilutes no task.
+const SHORT_LESSON_BYTES: usize = 80;
+
+/// A lesson, or a task that taught it.
 #[derive(Debug, Clone)]
 pub(super) struct Document {
     pub(super) id: DocumentId,
@@ -50,10 +53,24 @@ impl Document {
     pub(super) fn text(&self) -> String {
         let lesson = self.entry.signal.body.text().unwrap_or_default();
         let lesson = hygiene::answer_of(lesson).unwrap_or(lesson);
-        self.task
-            .as_ref()
-            .map_or_else(|| lesson.to_owned(), |(_, task)| format!("{task} {lesson}"))
+        match &self.task {
+            None => lesson.to_owned(),
+            Some((_, task)) if dilutes(lesson, task) => task.to_string(),
+            Some((_, task)) => format!("{task} {lesson}"),
+        }
     }
+}
+
+/// Whether a lesson is code that would dilute the task that taught it. Prose shares words with the tasks that it fits, which tells
+/// it from a lesson of wrong feedback, so it is indexed with its task.
+pub(super) fn dilutes(lesson: &str, task: &str) -> bool {
+    let is_word = |token: &&str| {
+        let word = token.trim_matches(|c: char| c.is_ascii_punctuation());
+        word.chars().all(char::is_alphabetic) && word.chars().any(|c| !c.is_uppercase())
+    };
+    let tokens = lesson.split_whitespace();
+    lesson.len() > task.len().max(SHORT_LESSON_BYTES)
+        && 2 * tokens.clone().filter(is_word).count() < tokens.count()
 }
 
 /// The documents of one scope and audience. A document's position is its slot.

@@ -514,3 +514,31 @@ fn sketches_find_the_nearest_of_many_embeddings() {
         assert_eq!(task.ask(&index)[0].0, lesson.id);
     }
 }
+
+#[test]
+fn a_long_query_is_found_by_the_task_that_taught_it() {
+    let task = "Which upper-level courses are taught in the spring?";
+    let columns: Vec<_> = (0..30)
+        .map(|number| format!("alias{number}.column{number}"))
+        .collect();
+    let query = format!("SELECT {}", columns.join(", "));
+    let relevances = [query.clone(), format!("For \"{task}\": {query}")].map(|words| {
+        let lesson = text("sql", &words);
+        let mut index = index(std::slice::from_ref(&lesson));
+        index.set_tasks(&lesson, [(AUTHOR.tenant, task)].into_iter());
+        let found = Task::new("sql", "Are any upper-level courses taught in the fall?").ask(&index);
+        found.first().map_or(0.0, |(_, relevance)| *relevance)
+    });
+    assert!(
+        relevances.iter().all(|relevance| *relevance > 0.5),
+        "{relevances:?}"
+    );
+}
+
+#[test]
+fn a_korean_word_matches_with_another_particle() {
+    let lessons =
+        ["환불은 관리자 승인이 필요합니다.", "배송은 이틀 걸려요."].map(|words| text("shop", words));
+    let found = Task::new("shop", "환불을 받고 싶어요").ask(&index(&lessons));
+    assert_eq!(found.first().map(|(id, _)| *id), Some(lessons[0].id));
+}

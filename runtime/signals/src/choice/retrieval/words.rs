@@ -66,9 +66,9 @@ pub(super) fn contains(terms: &[u32], word: u32) -> bool {
     terms.binary_search(&(word & !GRAM)).is_ok()
 }
 
-/// Returns whether a character is Thai, Lao, kana or a Chinese character.
+/// Returns whether a character is Thai, Lao, kana, a Chinese character, or Korean, which attaches particles to its words.
 pub(super) const fn is_unspaced(c: char) -> bool {
-    matches!(c, '\u{e00}'..='\u{eff}' | '\u{3040}'..='\u{30ff}' | '\u{3400}'..='\u{9fff}')
+    matches!(c, '\u{e00}'..='\u{eff}' | '\u{3040}'..='\u{30ff}' | '\u{3400}'..='\u{9fff}' | '\u{ac00}'..='\u{d7a3}')
 }
 
 fn grams(text: &str, length: usize) -> impl Iterator<Item = u32> {

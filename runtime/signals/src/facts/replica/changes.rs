@@ -6,7 +6,8 @@ use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::signal::Origin;
 
 use super::{Entry, Replica, Subject};
-use crate::facts::fact::{Fact, Target};
+use crate::facts::fact::{Fact, TALLY_KIND, Target};
+use crate::facts::tally::{RunSums, Tally};
 
 /// Tracked changes of a replica.
 #[derive(Debug, Clone, Default)]
@@ -41,7 +42,9 @@ impl Replica {
                 let origins = self.cells(key).map(|(origin, _)| origin);
                 origins.map(|origin| self.term(Entry::Cell(*key, origin)))
             });
-            signals.chain(cells).fold(0, u128::wrapping_add)
+            let tallies = self.others(TALLY_KIND);
+            let tallies = tallies.map(|(origin, tally)| self.term(Entry::Other(tally.id(), origin)));
+            signals.chain(cells).chain(tallies).fold(0, u128::wrapping_add)
         });
         *self.changes.fingerprint.insert(sum)
     }
@@ -88,6 +91,16 @@ impl Replica {
                 let (family, exact) = (bundle.family.to_le_bytes(), bundle.exact.to_le_bytes());
                 let id = SignalId::of_parts(&[key.signal.as_bytes(), &scope, &family, &exact]);
                 odd(id).wrapping_mul(runs.into())
+            }
+            // A run that was shown nothing changes no cell, so a recurring task would draw the same lot again.
+            Entry::Other(id, origin) if id.kind == TALLY_KIND => {
+                let tally = self.other(id, origin).and_then(Tally::read);
+                let runs: u64 = tally
+                    .iter()
+                    .flat_map(|tally| tally.periods.values())
+                    .map(RunSums::runs)
+                    .sum();
+                odd(SignalId::from_bytes(id.hash)).wrapping_mul(runs.into())
             }
             _ => 0,
         }

@@ -124,28 +124,32 @@ fn what_was_not_acknowledged_is_told_again_by_the_next_lead() {
 }
 
 #[test]
-fn mended_work_tells_what_was_wrong_with_it() {
+fn revised_work_counts_as_a_failure_and_keeps_its_lessons() {
     let mut world = World::new(1, Limits::default());
     world.behaviour.rejections = 1;
     world.behaviour.lessons = [Polarity::Do, Polarity::Avoid, Polarity::Do, Polarity::Do]
         .map(lesson)
         .to_vec();
     world.run();
-    let (_, _, proposals) = world
+    let (_, outcomes, proposals) = world
         .concluded
         .iter()
         .find(|(receipt_id, ..)| *receipt_id == reader(0))
         .expect("the reader is concluded");
-    assert_eq!(proposals.len(), 3, "one of the runtime's and two of the agent's");
-    let SignalBody::Text { text } = &proposals[0].body else {
-        panic!("words");
-    };
-    assert!(text.contains("quote_not_found"), "{text}");
-    assert_eq!(proposals[0].polarity, Polarity::Avoid);
-    assert!(
-        proposals[1..]
-            .iter()
-            .all(|lesson| lesson.polarity == Polarity::Do)
+    assert_eq!(
+        *proposals,
+        [Polarity::Do, Polarity::Avoid, Polarity::Do].map(lesson)
+    );
+    let scores: Vec<_> = outcomes
+        .iter()
+        .map(|outcome| (outcome.class, outcome.score_milli > 0))
+        .collect();
+    assert_eq!(
+        scores,
+        [
+            (EvidenceClass::Verifier, false),
+            (EvidenceClass::SelfReport, true)
+        ]
     );
 }
 
@@ -174,7 +178,7 @@ fn what_an_agent_has_learned_outlives_the_lead() {
                 _ => false,
             };
             let expected: &[Proposal] = if whole.journal[..frames].iter().flatten().any(has_posted) {
-                &[lesson(Polarity::Do)]
+                &[lesson(Polarity::Do), lesson(Polarity::Avoid)]
             } else {
                 &[]
             };

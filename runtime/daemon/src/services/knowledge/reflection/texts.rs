@@ -1,0 +1,67 @@
+//! The texts that a reflection model reads, and the lesson in its answer.
+
+use anthill_contracts::knowledge::signal::Polarity;
+use anthill_signals::choice::hygiene;
+
+/// The bytes of a long text's start, of the errors in its middle, and of its end that a prompt has.
+const START_BYTES: usize = 2000;
+const ERRORS_BYTES: usize = 2000;
+const END_BYTES: usize = 4000;
+
+const ERROR_LINE_BYTES: usize = 300;
+
+/// Returns the part of a caller's text that may go into a prompt, masked.
+pub(super) fn excerpt(text: &str) -> String {
+    let whole = START_BYTES + ERRORS_BYTES + END_BYTES;
+    if text.len() <= whole {
+        return hygiene::excerpt(text, whole);
+    }
+    // It is masked before it is cut, because a cut could hide a secret from the rules.
+    let line = hygiene::excerpt(text, 2 * text.len());
+    let start = line.floor_char_boundary(START_BYTES);
+    let end = line
+        .ceil_char_boundary(line.len().saturating_sub(END_BYTES))
+        .max(start);
+    let middle = &line[start..end];
+    let mut parts = vec![&line[..start]];
+    let mut covered = 0;
+    for (at, _) in middle.to_ascii_lowercase().match_indices("error") {
+        if at >= covered && parts.len() <= ERRORS_BYTES / ERROR_LINE_BYTES {
+            let from = middle.floor_char_boundary(at.saturating_sub(ERROR_LINE_BYTES / 3));
+            covered = middle.floor_char_boundary(from + ERROR_LINE_BYTES);
+            parts.push(&middle[from..covered]);
+        }
+    }
+    parts.push(&line[end..]);
+    parts.join(" […] ")
+}
+
+/// Returns the lesson in a model's answer, unless that is `none`: its first line, with the code block or the lines that it introduces.
+pub(super) fn lesson_in(answer: &str) -> Option<(Polarity, String)> {
+    let (first, rest) = answer.trim().split_once('\n').unwrap_or((answer.trim(), ""));
+    let line = first.trim().trim_start_matches("- ");
+    let rest = rest.trim();
+    let lower = line.to_lowercase();
+    if lower.ends_with("lesson:") {
+        return lesson_in(rest);
+    }
+    let (polarity, text) = match line.split_once(':') {
+        Some((_, text)) if lower.starts_with("avoid:") => (Polarity::Avoid, text.trim()),
+        Some((label, text)) if ["do", "lesson", "rule"].contains(&&*label.to_lowercase()) => {
+            (Polarity::Do, text.trim())
+        }
+        _ => (Polarity::Do, line),
+    };
+    let continuation = match rest.strip_prefix("```").and_then(|code| code.find("```")) {
+        Some(end) => &rest[..end + "``````".len()],
+        None if line.ends_with(':') => rest.split("\n\n").next().unwrap_or_default(),
+        None => "",
+    };
+    let lesson = format!("{text}\n{continuation}").trim().to_owned();
+    let is_none =
+        lesson.is_empty() || lesson.ends_with(':') || text.trim_end_matches('.').eq_ignore_ascii_case("none");
+    (!is_none).then_some((polarity, lesson))
+}
+
+#[cfg(test)]
+mod tests;
