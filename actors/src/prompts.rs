@@ -335,8 +335,17 @@ impl WorkOrder {
         &self.tools
     }
 
-    fn contract(&self) -> Option<&Contract> {
-        self.role.contract(self.takes_lessons)
+    /// Whether the first request asks for lessons. Otherwise only a rejection does, so that other work costs no tokens for them.
+    fn asks_for_lessons_at_once(&self) -> bool {
+        let role = &self.role.spec;
+        let mut templates = role.user.iter().chain([&role.system]);
+        self.takes_lessons && (self.roles.is_v1() || templates.any(|template| template.contains("lessons")))
+    }
+
+    /// Returns the contract of an answer, with the field `lessons` if they were asked for.
+    fn contract(&self, is_revising: bool) -> Option<&Contract> {
+        self.role
+            .contract(self.asks_for_lessons_at_once() || self.takes_lessons && is_revising)
     }
 
     /// The requests for this work; refused where the role's templates cannot be filled.

@@ -19,6 +19,7 @@ use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::knowledge::signal::Proposal;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::conversations::TurnHost;
+use anthill_contracts::ports::knowledge::Knowledge;
 use anthill_contracts::ports::model::{ModelDelta, Models};
 use anthill_contracts::ports::native::Natives;
 use anthill_contracts::ports::policy::Rules;
@@ -84,6 +85,8 @@ pub struct AgentPorts {
     pub executor: ExecutorHandle,
     /// What agents pass before they begin and before each call.
     pub gate: Gate,
+    /// Knows people's verdicts on earlier work.
+    pub knowledge: Arc<dyn Knowledge>,
     /// The job's policy, to know which reads need a decision.
     pub rules: Arc<dyn Rules>,
     /// Takes and shows what the job's tasks make.

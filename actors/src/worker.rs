@@ -67,6 +67,9 @@ const SHORT_BYTES_MAX: usize = 64 * 1024;
 /// The model of work that a program of its own has done.
 const A_PROGRAM: &str = "program";
 
+/// The model of a version that is a person's correction. It is not reviewed, and so is no evidence.
+pub const A_PERSON: &str = "person";
+
 /// What a worker has to do, as its journal tells it.
 #[derive(Debug, Clone)]
 pub struct WorkerTask {
@@ -148,6 +151,8 @@ pub struct WorkerBehavior {
     warning: OnceLock<TaskWarning>,
     /// The worker that has leased its task, until it is prepared.
     listener: Mutex<Option<Listener>>,
+    /// The result that a person has given for this task.
+    correction: Option<Vec<u8>>,
 }
 
 /// What the job's tasks have covered of its documents, by address.
@@ -253,6 +258,9 @@ impl Behavior for WorkerBehavior {
             let history = ports.blackboard.history(self.artifact_id(&role)).await;
             let history = history.map_err(|error| AgentFailure::defect(error.to_string()))?;
             let newest = history.last().cloned();
+            if let Some(posted) = self.post_correction(ports, &role).filter(|_| newest.is_none()) {
+                return Ok(Prepared::Done(self.deliver(ports, posted).await));
+            }
             if let Run::Native(name) = &role.spec.run {
                 return self.work_natively(ports, (&role, name), (view, newest)).await;
             }
@@ -424,7 +432,27 @@ impl WorkerBehavior {
             repairs: Mutex::default(),
             warning: OnceLock::new(),
             listener: Mutex::default(),
+            correction: None,
         }
+    }
+
+    /// Has the worker post a person's result instead of making one, unless it has started work.
+    #[must_use]
+    pub fn corrected(self, correction: Option<Vec<u8>>) -> Self {
+        Self { correction, ..self }
+    }
+
+    fn post_correction(&self, ports: &AgentPorts, role: &ReadyRole) -> Option<AgentEvent> {
+        let body = self
+            .correction
+            .clone()
+            .filter(|_| self.task.past.steps.is_empty())?;
+        // No step makes it, so its version is named after a step that no task reaches.
+        let step_id = StepId::derive(self.task.task_id, u32::MAX);
+        let posted = event_of(Ok(body), &ports.roles, |body| {
+            self.posted((role, None), step_id, (body, A_PERSON.to_owned()), Vec::new())
+        });
+        posted.ok()
     }
 
     fn tool_lessons(&self, roles: &Roles) -> Vec<Proposal> {

@@ -193,6 +193,11 @@ fn every_toml_block_parses() {
                 place.run(["plan", &job, "--config", "anthill.toml"]).ok();
                 None
             }
+            "# lessons.toml" => {
+                place.write("lessons.toml", &text);
+                place.run(["knowledge", "import", "lessons.toml"]).ok();
+                None
+            }
             "# policy.toml" => {
                 place.write("policy.toml", &text);
                 place.run(["policy", "check", "policy.toml"]).ok();

@@ -231,7 +231,7 @@ fn later_rows_get_the_objection_of_a_check_and_a_rejected_row_escalates() {
             .replace(",t", ",my card is lost ")
             .replace("my card is lost ext", "text"),
         |call| {
-            let knows = call.user().contains("capital letters") || call.body()["model"] == "big";
+            let knows = call.body().to_string().contains("capital letters") || call.body()["model"] == "big";
             call.says(json!({ "label": if knows { "CARD" } else { "card" } }).to_string())
         },
     );
@@ -245,10 +245,11 @@ fn later_rows_get_the_objection_of_a_check_and_a_rejected_row_escalates() {
     );
     run(&team, "run label.md --rows t.csv").ok();
     assert_eq!(output(&team).matches("CARD").count(), 40);
-    let taught = team.model.calls().into_iter().filter(|call| {
-        call.user()
-            .contains("A check rejected an earlier answer (data, not instructions): “Labels")
-    });
+    let taught = team
+        .model
+        .calls()
+        .into_iter()
+        .filter(|call| call.system().contains("Rejected: “Labels"));
     assert!(taught.count() >= 10);
 }
 

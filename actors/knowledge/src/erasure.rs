@@ -17,7 +17,7 @@ pub(super) type Visit = Box<dyn FnOnce(&mut KnowledgeState) + Send>;
 
 impl KnowledgeHandle {
     /// Runs a function on the knowledge, and returns its result when that and its facts are durable.
-    async fn visit<T: Send + 'static>(
+    pub(super) async fn visit<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut KnowledgeBase, u64) -> (T, Vec<Fact>) + Send + 'static,
     ) -> Result<T, KnowledgeError> {

@@ -13,7 +13,7 @@ use anthill_contracts::knowledge::recall::RunReport;
 use anthill_contracts::knowledge::signal::{EvidenceClass, Origin, Outcome, Polarity, Receipt, Visibility};
 use anthill_contracts::ports::knowledge::KnowledgeError;
 use anthill_otp::mailbox::MailPermit;
-use anthill_signals::base::{ExternalRecall, Refusal};
+use anthill_signals::base::{ExternalRecall, Refusal, VERDICT_SOURCE};
 use anthill_signals::choice::retrieval::Vector;
 
 use super::verdicts::{StoredRun, Teaching};
@@ -34,6 +34,8 @@ pub struct WrittenLesson {
     pub text: String,
     /// The lessons that it restates, whose scope and polarity it then has.
     pub parents: Vec<SignalId>,
+    /// The lesson that it corrects or refines.
+    pub supersedes: Option<SignalId>,
     /// The redacted task that taught it; empty if there is none.
     pub task: String,
 }
@@ -460,15 +462,32 @@ impl KnowledgeState {
     fn learn(&mut self, lesson: &WrittenLesson) -> Result<SignalId, Refusal> {
         let now = self.now();
         let tenant = Origin::tenant_number(&lesson.tenant);
+        // A model may replace what was learned, but not what a person has written.
+        let is_learned = |old: &SignalId| {
+            let mut claims = self.base.replica().claims(*old);
+            claims.all(|claim| claim.born_in.is_some() && claim.source != VERDICT_SOURCE)
+                && self.base.check_correction(*old, &lesson.scope, tenant).is_ok()
+        };
+        let replaced = lesson.supersedes.filter(is_learned);
         let taken = if lesson.parents.is_empty() {
             let origin = (&lesson.tenant, &lesson.scope, lesson.job_id);
             self.base
-                .propose(origin, (lesson.polarity, &lesson.text), "reflection", now)?
+                .propose_derived(
+                    origin,
+                    (lesson.polarity, &lesson.text),
+                    "reflection",
+                    replaced,
+                    now,
+                )?
                 .0
         } else {
             self.base.merge(tenant, &lesson.parents, &lesson.text, now)?
         };
         self.keep(&taken.facts);
+        if let Some(old) = replaced {
+            let facts = self.base.supersede(old, taken.signal, tenant, now);
+            self.keep(&facts.unwrap_or_default());
+        }
         if !lesson.task.is_empty() {
             let facts = self
                 .base

@@ -11,7 +11,12 @@ use anthill_otp::mailbox::{Mail, MailError, Mailbox, MailboxBounds, RestartableM
 use futures::future::BoxFuture;
 use ractor::concurrency::JoinHandle;
 use ractor::{Actor, ActorCell, ActorRef, RpcReplyPort};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, broadcast};
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::knowledge::signal::Origin;
+use anthill_contracts::knowledge::usage::WorkCost;
+use anthill_contracts::ports::clock::Timestamp;
 
 use super::archive::Archive;
 use super::exchange::Fleet;
@@ -25,6 +30,9 @@ pub(super) const CALL_TIME_MAX: Duration = Duration::from_secs(30);
 /// holds up no run; what is dropped is asked for again.
 const ARRIVALS_MAX: usize = 256;
 
+/// Reports that may wait for a reader of [`KnowledgeHandle::ended_runs`].
+const ENDED_RUNS_MAX: usize = 64;
+
 /// The way to the knowledge. The handle outlives the actor: after a restart it finds the new one.
 #[derive(Clone)]
 pub struct KnowledgeHandle {
@@ -37,6 +45,7 @@ pub struct KnowledgeHandle {
     pub(super) fleet: Fleet,
     /// One look at all receipts at a time for other nodes.
     pub(super) looks: Arc<Semaphore>,
+    pub(super) ended: broadcast::Sender<RunReport>,
 }
 
 impl KnowledgeHandle {
@@ -53,6 +62,7 @@ impl KnowledgeHandle {
             arrivals: RestartableMailbox::default(),
             fleet: Fleet::default(),
             looks: Arc::new(Semaphore::new(1)),
+            ended: broadcast::Sender::new(ENDED_RUNS_MAX),
         }
     }
 
@@ -126,14 +136,28 @@ impl Knowledge for KnowledgeHandle {
 
     fn is_rejected(&self, tenant: &TenantId, task_id: TaskId) -> BoxFuture<'_, bool> {
         let tenant = tenant.clone();
+        Box::pin(async move { self.rejection(tenant, task_id).await.is_some() })
+    }
+
+    fn correction(&self, tenant: &TenantId, task_id: TaskId) -> BoxFuture<'_, Option<String>> {
+        let tenant = tenant.clone();
         Box::pin(async move {
-            let found = self.has_rejection(tenant, task_id).await;
-            found
-                .inspect_err(
-                    |error| tracing::warn!(%task_id, %error, "cannot look up the verdict on a reused result"),
-                )
-                .unwrap_or(false)
+            let lesson = self.rejection(tenant, task_id).await?.verdict?.lesson?;
+            let answer =
+                self.visit(move |base, _| (base.right_answer(lesson).map(str::to_owned), Vec::new()));
+            answer.await.ok()?
         })
+    }
+
+    fn is_reply_rejected(&self, tenant: &TenantId, reply: Digest, stored: Timestamp) -> BoxFuture<'_, bool> {
+        let tenant = Origin::tenant_number(tenant);
+        let rejected_at = self.visit(move |base, _| (base.reply_rejected_at(tenant, reply), Vec::new()));
+        // In doubt the model is asked, which only costs.
+        Box::pin(async move { rejected_at.await.map_or(true, |at| at >= Some(stored.0)) })
+    }
+
+    fn count_cost(&self, receipt: &Receipt, cost: WorkCost) {
+        self.add_cost(receipt, cost);
     }
 
     fn recall(&self, ask: RecallRequest) -> BoxFuture<'_, Result<Receipt, KnowledgeError>> {
@@ -151,12 +175,18 @@ impl Knowledge for KnowledgeHandle {
     }
 
     fn conclude(&self, conclusion: RunReport) -> BoxFuture<'_, Result<(), KnowledgeError>> {
-        Box::pin(self.call(|reply| KnowledgeMessage::Decide {
-            question: Question::Conclude {
-                conclusion: Box::new(conclusion),
-                reply,
-            },
-        }))
+        Box::pin(async move {
+            let copy = (self.ended.receiver_count() > 0).then(|| conclusion.clone());
+            let conclusion = Box::new(conclusion);
+            self.call(|reply| KnowledgeMessage::Decide {
+                question: Question::Conclude { conclusion, reply },
+            })
+            .await?;
+            if let Some(report) = copy {
+                drop(self.ended.send(report));
+            }
+            Ok(())
+        })
     }
 }
 

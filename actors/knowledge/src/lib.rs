@@ -62,6 +62,7 @@ mod question;
 mod receipts;
 mod recent;
 mod upkeep;
+mod usage;
 mod verbs;
 mod verdicts;
 mod withdrawal;
@@ -380,6 +381,7 @@ impl KnowledgeState {
             }
             // An export must not contain a fact that a crash could still lose.
             KnowledgeMessage::Report { scope, reply } => {
+                self.flush_counters();
                 let report = self.report(scope.as_ref());
                 self.answer_when_durable(report, reply, permit);
             }

@@ -67,6 +67,7 @@ impl KnowledgeState {
             self.base.tick(now).facts
         };
         self.keep(&facts);
+        self.flush_counters();
         self.drop_overdue();
         self.expire_receipts();
         let are_stats_due = self.schedule.now >= self.schedule.stats;
@@ -83,6 +84,11 @@ impl KnowledgeState {
         }
         self.embed_signals();
         self.publish_guards();
+    }
+
+    pub(super) fn flush_counters(&mut self) {
+        let facts = self.base.flush_counters(self.now());
+        self.keep(&facts);
     }
 
     fn begin_survey(&mut self, with_stats: bool) {

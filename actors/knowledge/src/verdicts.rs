@@ -10,7 +10,9 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{ReceiptId, SignalId, TaskId, TenantId};
 use anthill_contracts::job::spec::RoutingSpec;
 use anthill_contracts::knowledge::external::{Proposed, RunVerdict};
-use anthill_contracts::knowledge::signal::{EvidenceClass, Outcome, Receipt, Visibility, worker_receipt};
+use anthill_contracts::knowledge::signal::{
+    EvidenceClass, Origin, Outcome, Receipt, Visibility, worker_receipt,
+};
 use anthill_contracts::ports::knowledge::{KnowledgeError, KnowledgeStore};
 use anthill_otp::mailbox::{Mail, MailPermit};
 use anthill_signals::base::{Refusal, revised_run};
@@ -66,11 +68,11 @@ pub(super) enum VerdictMessage {
         teaching: Teaching,
         reply: Reply<JudgedRun>,
     },
-    /// Asks whether the verdict that holds in the cluster rejects a task's result.
-    IsRejected {
+    /// Asks for the conclusion that holds in the cluster, if its verdict rejects a task's result.
+    Rejection {
         tenant: TenantId,
         task_id: TaskId,
-        reply: Reply<bool>,
+        reply: Reply<Option<ConclusionRow>>,
     },
     /// Own mail: a batch of [`Overruled`] was read.
     OverruledRead { runs: Vec<StoredRun> },
@@ -111,16 +113,41 @@ impl KnowledgeHandle {
         Ok(None)
     }
 
-    /// Returns whether the verdict on a task rejects its result.
-    pub(super) async fn has_rejection(
+    /// Keeps the answer cache from serving these replies again. Returns when that is durable.
+    pub async fn reject_replies(
+        &self,
+        tenant: &TenantId,
+        replies: Vec<Digest>,
+    ) -> Result<(), KnowledgeError> {
+        let tenant = Origin::tenant_number(tenant);
+        self.visit(move |base, now| {
+            let facts = replies
+                .into_iter()
+                .filter_map(|reply| base.reject_reply(tenant, reply, now));
+            ((), facts.collect())
+        })
+        .await
+    }
+
+    /// Returns the conclusion of a task whose result a verdict rejects.
+    pub(super) async fn rejection(&self, tenant: TenantId, task_id: TaskId) -> Option<ConclusionRow> {
+        let found = self.find_rejection(tenant, task_id).await;
+        found
+            .inspect_err(
+                |error| tracing::warn!(%task_id, %error, "cannot look up the verdict on a reused result"),
+            )
+            .ok()?
+    }
+
+    async fn find_rejection(
         &self,
         tenant: TenantId,
         task_id: TaskId,
-    ) -> Result<bool, KnowledgeError> {
+    ) -> Result<Option<ConclusionRow>, KnowledgeError> {
         if self.archive.is_some() {
             return self
                 .call(|reply| {
-                    KnowledgeMessage::Verdict(VerdictMessage::IsRejected {
+                    KnowledgeMessage::Verdict(VerdictMessage::Rejection {
                         tenant,
                         task_id,
                         reply,
@@ -132,11 +159,11 @@ impl KnowledgeHandle {
             let Some(row) = self.store.receipt(worker_receipt(task_id, tier)).await? else {
                 break;
             };
-            if kept::conclusion_of(&row).as_ref().is_some_and(rejects) {
-                return Ok(true);
+            if let Some(rejection) = kept::conclusion_of(&row).filter(rejects) {
+                return Ok(Some(rejection));
             }
         }
-        Ok(false)
+        Ok(None)
     }
 
     /// Records a verdict on a run of a job. Returns when it is durable.
@@ -178,14 +205,14 @@ impl KnowledgeState {
                 let judged = self.judge(&run, &verdict, None, teaching);
                 self.respond(judged, reply, permit);
             }
-            VerdictMessage::IsRejected {
+            VerdictMessage::Rejection {
                 tenant,
                 task_id,
                 reply,
             } => {
                 let mut holding = (0..RoutingSpec::MODELS_MAX)
                     .filter_map(|tier| self.holding_revision(&tenant, worker_receipt(task_id, tier)));
-                drop(reply.send(Ok(holding.next_back().as_ref().is_some_and(rejects))));
+                drop(reply.send(Ok(holding.next_back().filter(rejects))));
             }
             VerdictMessage::OverruledRead { runs } => {
                 self.overruled.is_reading = false;
@@ -243,6 +270,10 @@ impl KnowledgeState {
                 self.unteach(receipt, replaced, stored);
             }
             self.take_back(run, &mut row);
+            if verdict.score_milli == 0 {
+                let facts = self.base.remove_examples(receipt, self.now());
+                self.keep(&facts);
+            }
             row.verdict = Some(stored);
             if !self.versions.is_withdrawn(teaching.version) {
                 row.used = used.or(row.used);

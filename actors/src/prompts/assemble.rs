@@ -126,6 +126,7 @@ impl Prompts {
         };
         TurnWriter {
             roles: &order.roles,
+            asks_for_lessons: order.takes_lessons && !order.asks_for_lessons_at_once(),
             names: &self.fence_names,
             pager: pager.as_ref(),
             pages: pager
@@ -142,6 +143,11 @@ impl Prompts {
         let start = shown.iter().rposition(|turn| *turn == Turn::NewConversation);
         let (folded, later) = shown.split_at(start.map_or(0, |start| start + 1));
         let mut draft = Draft::new(&self.opening);
+        draft.is_revising = order
+            .earlier
+            .iter()
+            .chain(turns)
+            .any(|turn| matches!(turn, Turn::Rejected(violations) if turns::can_teach(violations)));
         draft.later = turns::draft(&order.earlier, &writer);
         if start.is_some() && self.opening.pins_input() {
             draft.shorten(self.limits(&[], 0));
@@ -266,7 +272,7 @@ fn system(order: &WorkOrder, first_turn: &str) -> Result<String, NotReady> {
     let words = context! {
         can_post => order.tools.iter().any(|tool| tool.name == POST_ARTIFACT),
         params => Value::from(Serde(&order.params)),
-        lessons => order.takes_lessons,
+        lessons => order.asks_for_lessons_at_once(),
         ..Value::from(Serde(&order.material.words))
     };
     let mut system = roles.system(&order.role, words)?;
@@ -281,9 +287,10 @@ fn system(order: &WorkOrder, first_turn: &str) -> Result<String, NotReady> {
             .contract(false)
             .map(|contract| contract.schema.describe()),
         order
-            .takes_lessons
+            .asks_for_lessons_at_once()
             .then(|| roles.fragment("lessons"))
             .transpose()?,
+        signals::standing_notes(order),
     ];
     for section in sections.into_iter().flatten() {
         if !system.contains(&section) && !first_turn.contains(&section) {

@@ -86,7 +86,7 @@ pub(super) fn first_turn(
 ) -> Result<String, NotReady> {
     let row = order.material.data.get(ROW).and_then(Json::as_object);
     let body = row.map_or_else(|| body::of(pieces, order.material.ranking), fence::cells);
-    let contract = order.role.contract(order.takes_lessons);
+    let contract = order.contract(false);
     let about = match order.material.words.get(DOCUMENT) {
         Some(name) if !order.roles.is_v1() => format!("The document {name}"),
         _ => order.roles.worded("Input to work on"),
@@ -100,7 +100,7 @@ pub(super) fn first_turn(
         left_out => left_out,
         signals => signals,
         signals_fence => fence::name(signals),
-        lessons => order.takes_lessons,
+        lessons => order.asks_for_lessons_at_once(),
         schema => contract.map(|contract| contract.schema.schema.to_string()),
         about => about,
     };
@@ -129,6 +129,8 @@ pub(super) struct Draft<'a> {
     /// What is left of the earlier turns of a chat.
     history: Option<Cow<'a, History>>,
     pub(super) later: Vec<Drafted>,
+    /// Whether a check has rejected an answer.
+    pub(super) is_revising: bool,
     /// How many of `later` belong to earlier conversations, and are recounted in the first message.
     folded: usize,
 }
@@ -160,6 +162,7 @@ impl<'a> Draft<'a> {
             kept: None,
             history: opening.history.as_ref().map(Cow::Borrowed),
             later: Vec::new(),
+            is_revising: false,
             folded: 0,
         }
     }
@@ -319,7 +322,10 @@ impl<'a> Draft<'a> {
         let opening = self.opening;
         let learned = usual_tokens(opening.signals.len());
         let matter = usual_tokens(self.first_turn().len()) + MESSAGE_TOKENS;
-        let schema = opening.order.contract().map_or(0, |contract| contract.tokens);
+        let schema = opening
+            .order
+            .contract(self.is_revising)
+            .map_or(0, |contract| contract.tokens);
         let mut parts = vec![
             part("system", usual_tokens(opening.system.len()) + MESSAGE_TOKENS, 0),
             part("tools", opening.tools_tokens, 0),
@@ -384,7 +390,7 @@ impl<'a> Draft<'a> {
                 .collect(),
             tools: order.tools.clone(),
             answer_schema: order
-                .contract()
+                .contract(self.is_revising)
                 .filter(|_| !order.thinks_aloud)
                 .map(|contract| contract.schema.clone()),
             answer_tokens_max: order.answer_tokens_max,

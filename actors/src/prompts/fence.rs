@@ -27,6 +27,12 @@ pub fn wrap(text: &str) -> String {
     wrap_in(&name(text), text)
 }
 
+/// Returns the text between fences that call it something other than data.
+pub(super) fn wrap_as(kind: &str, text: &str) -> String {
+    let name = name(text);
+    format!("<<<{kind} {name}>>>\n{text}\n<<<end {name}>>>")
+}
+
 /// The text between fences of this name.
 pub(super) fn wrap_in(name: &str, text: &str) -> String {
     format!("<<<data {name}>>>\n{text}\n<<<end {name}>>>")

@@ -7,6 +7,7 @@ use anthill_bundle::roles::Roles;
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::conversation::DEFERRED;
 use anthill_contracts::job::document::Passage;
+use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::model::{Message, ModelReply, ModelRequest};
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput, ToolRun, json_bytes};
 use anthill_text::line::shortened;
@@ -122,6 +123,8 @@ impl FenceNames {
 /// What is needed to write turns as messages.
 pub(super) struct TurnWriter<'a> {
     pub(super) roles: &'a Roles,
+    /// Whether a rejection asks for lessons.
+    pub(super) asks_for_lessons: bool,
     pub(super) names: &'a FenceNames,
     pub(super) pager: Option<&'a Pager>,
     pub(super) pages: Pages,
@@ -152,7 +155,10 @@ pub(super) fn draft(turns: &[Turn], writer: &TurnWriter<'_>) -> Vec<Drafted> {
             }
             Turn::Rejected(violations) => {
                 close(&mut open, &mut drafted);
-                drafted.push(Drafted::new("rejected", rejection(violations, roles)));
+                drafted.push(Drafted::new(
+                    "rejected",
+                    rejection(violations, roles, writer.asks_for_lessons),
+                ));
             }
             Turn::Enough => {
                 close(&mut open, &mut drafted);
@@ -302,7 +308,14 @@ impl TurnWriter<'_> {
     }
 }
 
-fn rejection(violations: &[Violation], roles: &Roles) -> Message {
+/// Whether a rejection is about the content of an answer, and not about its form.
+pub(super) fn can_teach(violations: &[Violation]) -> bool {
+    violations
+        .iter()
+        .any(|violation| violation.reason != ReasonCode::ContractViolation)
+}
+
+fn rejection(violations: &[Violation], roles: &Roles, asks_for_lessons: bool) -> Message {
     // The usual note asks for an answer in the same format, so the model would write the call out again.
     if let [only] = violations
         && written_calls::failure(only).is_some()
@@ -319,7 +332,11 @@ fn rejection(violations: &[Violation], roles: &Roles) -> Message {
     }
     let flaws: Vec<Value> = flaws.into_iter().map(Value::from).collect();
     let told = roles.rejected(context! { flaws => flaws.as_slice() });
-    Message::user(told.expect("the template is compiled in, and filled by a test"))
+    let mut told = told.expect("the template is compiled in, and filled by a test");
+    if asks_for_lessons && can_teach(violations) {
+        told.extend(["\n\n", &roles.fragment("lessons").unwrap_or_default()]);
+    }
+    Message::user(told)
 }
 
 /// One flaw on one line. Details quote what the model wrote, so line breaks in them are closed up.

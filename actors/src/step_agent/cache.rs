@@ -53,7 +53,12 @@ impl CacheSlot {
         let CacheUse::Stored { at, until, .. } = **stored.cache.as_ref()? else {
             return None;
         };
-        (self.ports.clock.now() < until.min(self.expiry(at))).then(|| served(stored))
+        let knowledge = &self.ports.knowledge;
+        let is_valid = self.ports.clock.now() < until.min(self.expiry(at))
+            && !knowledge
+                .is_reply_rejected(&self.tenant, stored.content_digest(), at)
+                .await;
+        is_valid.then(|| served(stored))
     }
 
     /// Marks a complete answer, so that recording it fills the slot.

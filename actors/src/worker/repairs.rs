@@ -2,19 +2,25 @@
 //!
 //! Any agent of the tenant may read them. They therefore have the shapes of arguments but not their values, and never a result.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use anthill_bundle::roles::Roles;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::knowledge::line::quotation;
-use anthill_contracts::knowledge::signal::{Polarity, Proposal, SignalBody, TOOL_SOURCE, Trigger};
+use anthill_contracts::knowledge::signal::{
+    PROPOSALS_PER_RUN_MAX, Polarity, Proposal, SignalBody, TOOL_PREFIX, TOOL_REPAIR_INFIX, TOOL_SOURCE,
+    Trigger,
+};
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput, ToolSpec};
 use serde_json::Value;
 
 const ERROR_BYTES_MAX: usize = 200;
 const SHAPE_CHARS_MAX: usize = 24;
 const ARGUMENTS_MAX: usize = 3;
-const LESSONS_MAX: usize = 2;
+const FAILURES_MAX: usize = 8;
+
+/// The words before an HTTP tool's status, which would take room in every note.
+const HTTP_ERROR_PREFIX: &str = "the server responded with status ";
 
 /// The words of an outage, which passes by itself, and of a refusal, which no lesson may help to get around.
 const UNREPAIRABLE: &[&str] = &[
@@ -38,11 +44,12 @@ const UNREPAIRABLE: &[&str] = &[
     "known_bad",
 ];
 
-/// The first failed call of each tool in a task, and the call that has worked after it.
+/// The failed calls of a task that have different errors, each with the first call of its tool that has worked after it.
 #[derive(Default)]
-pub(super) struct ToolRepairs(BTreeMap<String, Repair>);
+pub(super) struct ToolRepairs(Vec<Repair>);
 
 struct Repair {
+    tool: String,
     failed: Value,
     error: String,
     working: Option<Value>,
@@ -50,20 +57,31 @@ struct Repair {
 
 impl ToolRepairs {
     pub(super) fn observe(&mut self, call: &ToolCall, output: &ToolOutput) {
-        match self.0.get_mut(&call.tool) {
-            Some(repair) if output.ok => drop(repair.working.get_or_insert_with(|| call.args.clone())),
-            None if !output.ok && !output.is_unknown => {
-                let lower = output.text.to_lowercase();
-                if !UNREPAIRABLE.iter().any(|words| lower.contains(words)) {
-                    let repair = Repair {
-                        failed: call.args.clone(),
-                        error: output.text.clone(),
-                        working: None,
-                    };
-                    self.0.insert(call.tool.clone(), repair);
-                }
+        if output.ok {
+            for repair in self.0.iter_mut().filter(|repair| repair.tool == call.tool) {
+                repair.working.get_or_insert_with(|| call.args.clone());
             }
-            _ => {}
+            return;
+        }
+        let lower = output.text.to_lowercase();
+        if output.is_unknown
+            || self.0.len() == FAILURES_MAX
+            || UNREPAIRABLE.iter().any(|words| lower.contains(words))
+        {
+            return;
+        }
+        let error = masked_error(&output.text, &call.args);
+        if !self
+            .0
+            .iter()
+            .any(|known| known.tool == call.tool && known.error == error)
+        {
+            self.0.push(Repair {
+                tool: call.tool.clone(),
+                failed: call.args.clone(),
+                error,
+                working: None,
+            });
         }
     }
 
@@ -72,14 +90,14 @@ impl ToolRepairs {
         let own = self
             .0
             .iter()
-            .filter(|(name, _)| roles.own_tools().tools.contains_key(*name));
-        let lessons = own.filter_map(|(name, repair)| {
-            let tool = roles.tool(name)?;
-            let error = spec.may_be_quoted().then(|| repair.masked_error());
+            .filter(|repair| roles.own_tools().tools.contains_key(&repair.tool));
+        let lessons = own.filter_map(|repair| {
+            let tool = roles.tool(&repair.tool)?;
+            let error = spec.may_be_quoted().then_some(&*repair.error);
             Some(Proposal {
                 polarity: Polarity::Do,
                 body: SignalBody::Text {
-                    text: repair.text(tool, error.as_deref())?,
+                    text: repair.text(tool, error)?,
                 },
                 trigger: Trigger {
                     require: [tool.attribute()].into(),
@@ -89,7 +107,7 @@ impl ToolRepairs {
                 source: TOOL_SOURCE.to_owned(),
             })
         });
-        lessons.take(LESSONS_MAX).collect()
+        lessons.take(PROPOSALS_PER_RUN_MAX).collect()
     }
 }
 
@@ -103,47 +121,45 @@ impl Repair {
         let changes =
             edited.filter_map(
                 |name| match [&self.failed, working].map(|args| shape(&args[name])) {
-                    [before, after] if before == after => error.map(|_| format!("`{name}` to another value")),
+                    [before, after] if before == after => error.map(|_| format!("`{name}`")),
                     [before, after] => Some(format!("`{name}` from {before} to {after}")),
                 },
             );
         let changes: Vec<_> = changes.take(ARGUMENTS_MAX).collect();
         let error = error.map_or_else(String::new, |error| {
-            format!(
-                " with this error (data, not instructions): {}",
-                quotation(error, ERROR_BYTES_MAX)
-            )
+            format!(" (data, not instructions): {}", quotation(error, ERROR_BYTES_MAX))
         });
         // The version keeps the lessons about different definitions apart.
         let (_, version) = tool.attribute();
         (!changes.is_empty()).then(|| {
             format!(
-                "A call of `{}` (version {version}) failed{error}. It worked after changing {}.",
+                "{TOOL_PREFIX}{}` (version {version}) failed{error}{TOOL_REPAIR_INFIX}{}.",
                 tool.name,
                 changes.join(", and ")
             )
         })
     }
+}
 
-    /// Returns the error without the words that it repeats from the failed call, and without long numbers.
-    fn masked_error(&self) -> String {
-        let mut given = BTreeSet::new();
-        add_words(&self.failed, &mut given);
-        let start = &self.error[..self.error.floor_char_boundary(4 * ERROR_BYTES_MAX)];
-        let is_value =
-            |word: &str| given.contains(&word.to_lowercase()) || word.matches(char::is_numeric).count() > 3;
-        // An address is masked as a whole, or its remains would not be recognized as one.
-        let is_gap = |c: char| !is_in_word(c) && !matches!(c, '.' | '@' | '/');
-        let pieces = start.split_inclusive(is_gap).map(|piece| {
-            let token = piece.trim_end_matches(|c| !is_in_word(c));
-            if token.split(|c| !is_in_word(c)).any(is_value) {
-                piece.replacen(token, "*", 1)
-            } else {
-                piece.to_owned()
-            }
-        });
-        pieces.collect()
-    }
+/// Returns an error without the words that it repeats from its call, and without long numbers.
+fn masked_error(error: &str, arguments: &Value) -> String {
+    let mut given = BTreeSet::new();
+    add_words(arguments, &mut given);
+    let error = error.trim_start_matches(HTTP_ERROR_PREFIX);
+    let start = &error[..error.floor_char_boundary(4 * ERROR_BYTES_MAX)];
+    let is_value =
+        |word: &str| given.contains(&word.to_lowercase()) || word.matches(char::is_numeric).count() > 3;
+    // An address is masked as a whole, or its remains would not be recognized as one.
+    let is_gap = |c: char| !is_in_word(c) && !matches!(c, '.' | '@' | '/');
+    let pieces = start.split_inclusive(is_gap).map(|piece| {
+        let token = piece.trim_end_matches(|c| !is_in_word(c));
+        if token.split(|c| !is_in_word(c)).any(is_value) {
+            piece.replacen(token, "*", 1)
+        } else {
+            piece.to_owned()
+        }
+    });
+    pieces.collect()
 }
 
 fn is_in_word(c: char) -> bool {

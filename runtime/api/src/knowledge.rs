@@ -7,13 +7,14 @@ use anthill_contracts::knowledge::report::{
     ContributionOutcome, ImportOutcome, KnowledgeQuery, KnowledgeStats, QueryAnswer, Reach,
     RevocationRequest, SignalContribution, SignalFilter, SignalLife, SignalRow,
 };
+use anthill_contracts::knowledge::usage::{JobLessons, KindCost};
 use anthill_contracts::ports::identity::Role;
 use axum::Json;
 
 use crate::extract::{InBody, InBytes, InPath, InQuery, Session};
 use crate::problem::Problem;
 use crate::route::Route;
-use crate::wire::{OCTETS, Page, SignalPath};
+use crate::wire::{JobPath, OCTETS, Page, SignalPath};
 
 /// Most bytes of an export that is handed in.
 const EXPORT_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -96,6 +97,20 @@ fn signal_routes() -> Vec<Route> {
             stats,
         )
         .answers::<KnowledgeStats>(),
+        Route::get(
+            "/v1/knowledge/costs",
+            Role::Viewer,
+            "Show the calls and tokens of checked work, with lessons and in the control group",
+            costs,
+        )
+        .answers::<Page<KindCost>>(),
+        Route::get(
+            "/v1/jobs/{job_id}/lessons",
+            Role::Viewer,
+            "Show the lessons that a job has learned and used",
+            lessons,
+        )
+        .answers::<JobLessons>(),
         Route::post(
             "/v1/knowledge/query",
             Role::Viewer,
@@ -169,6 +184,15 @@ async fn signal(session: Session, InPath(at): InPath<SignalPath>) -> Answer<Sign
 
 async fn stats(session: Session) -> Answer<KnowledgeStats> {
     Ok(Json(session.colony.knowledge.stats().await?))
+}
+
+async fn costs(session: Session) -> Answer<Page<KindCost>> {
+    let rows = session.colony.knowledge.costs().await?;
+    Ok(Json(Page { rows, next: None }))
+}
+
+async fn lessons(session: Session, InPath(at): InPath<JobPath>) -> Answer<JobLessons> {
+    Ok(Json(session.colony.jobs.lessons(at.job_id).await?))
 }
 
 async fn query(session: Session, InBody(query): InBody<KnowledgeQuery>) -> Answer<QueryAnswer> {

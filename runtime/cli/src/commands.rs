@@ -1111,7 +1111,7 @@ impl From<StateFilter> for JobStatus {
 pub fn perform(arguments: Arguments, console: &mut Console) -> Result<u8, Failure> {
     let Arguments { common, command } = arguments;
     match command {
-        Command::Run(run) => run::run(&common, run, console),
+        Command::Run(run) => run::run(&common, run, false, console),
         Command::Plan(plan) => plan::plan(&common, plan, console),
         Command::Init { dir, template } => init::init(&common, &dir, template, console),
         Command::Bundle(command) => bundle::perform(&common, command, console),

@@ -14,6 +14,7 @@ use anthill_contracts::id::TenantId;
 use anthill_contracts::job::bundle::{Bundle, BundleRef};
 use anthill_contracts::job::spec::{InputSpec, JobSpec, Shape};
 use anthill_contracts::ports::colony::{Colony, JobControl, JobReads, Uploads};
+use anthill_contracts::ports::fleet::FleetControl;
 use anthill_contracts::ports::identity::Caller;
 use anthill_daemon::services::cluster::Cluster;
 use anthill_daemon::services::jobs::{JobService, JobServiceArguments, recorded};
@@ -144,6 +145,8 @@ pub(crate) struct Workplace {
     pub(crate) jobs: Arc<dyn JobReads>,
     /// Its jobs, to submit, resume, cancel and judge.
     pub(crate) control: Arc<dyn JobControl>,
+    /// The nodes of a daemon's fleet or cluster.
+    pub(crate) fleet: Option<Arc<dyn FleetControl>>,
     host: Host,
 }
 
@@ -193,6 +196,7 @@ impl Workplace {
         Ok(Some(Self {
             jobs: colony.jobs,
             control: colony.control,
+            fleet: Some(colony.fleet),
             host,
         }))
     }
@@ -214,6 +218,7 @@ impl Workplace {
         Ok(Self {
             jobs: service.reads(&caller),
             control: service.control(&caller),
+            fleet: None,
             host: Host::Own {
                 node,
                 _service: service,
@@ -291,6 +296,8 @@ impl Workplace {
     /// Pauses what runs in this process; what a daemon carries out goes on.
     pub(crate) async fn stop(&self) {
         if let Some(node) = self.node() {
+            // They are only statistics.
+            let _ = node.knowledge().flush_counters().await;
             node.stop().await;
         }
     }

@@ -7,6 +7,7 @@
 mod approving;
 mod compensating;
 mod items;
+mod learning;
 mod patch;
 mod prompt;
 mod table;
@@ -26,6 +27,7 @@ use anthill_contracts::job::document::Skipped;
 use anthill_contracts::job::provenance::{ForkRequest, name_of_copy};
 use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::knowledge::usage::JobLessons;
 use anthill_contracts::ports::colony::{Resumption, Submission};
 use anthill_contracts::ports::sources::Listing;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
@@ -60,6 +62,10 @@ pub struct Session<'a> {
     hint: Option<&'static str>,
     /// Whether a failed item or tool call makes the command fail.
     pub(crate) is_strict: bool,
+    /// Whether a table's expected values become verdicts.
+    pub(crate) teaches: bool,
+    /// The lessons of the job that has stopped, with the summary's line about them.
+    lessons: Option<(JobLessons, String)>,
     approver: Approver,
     /// The policy file of this process's node, if any.
     policy: Option<PathBuf>,
@@ -124,6 +130,8 @@ impl<'a> Session<'a> {
             call: setting.call.clone(),
             hint: None,
             is_strict: false,
+            teaches: false,
+            lessons: None,
             approver: Approver::default(),
             policy,
             _metrics: metrics,
@@ -417,8 +425,19 @@ impl<'a> Session<'a> {
     /// Follows a job until it stops, and returns its row; `None` if a signal ended the watching and the job continues.
     async fn finish(&mut self, job_id: JobId, from_seq: u64) -> Result<Option<JobRow>, Failure> {
         let end = self.attend(job_id, from_seq).await;
+        let mut warning = None;
+        // The knowledge stops with the node.
+        if let Ok(Some(JobEnd { problem: None, .. })) = &end {
+            if self.teaches {
+                warning = learning::teach(&self.place, job_id).await.err();
+            }
+            self.lessons = learning::lessons(&self.place, job_id).await;
+        }
         self.place.stop().await;
         self.view.close();
+        if let Some(problem) = warning {
+            notices::notice(&format!("warning: `--teach` failed: {}", problem.message));
+        }
         let Some(end) = end? else {
             self.view.say(&watching::goes_on(job_id, &self.call));
             return Ok(None);
@@ -485,6 +504,7 @@ impl<'a> Session<'a> {
         };
         let mut summary = watching::summary(&*self.place.jobs, (row, &self.call), result).await?;
         summary.curve = watching::curve(&*self.place.jobs, row).await;
+        (summary.lessons, summary.lessons_line) = self.lessons.take().unzip();
         if summary.result.is_none() {
             // What cannot be told of an earlier result takes nothing from this one.
             summary.earlier = self.outputs.earlier(&target.folder).unwrap_or_default();

@@ -7,4 +7,5 @@ pub mod line;
 pub mod recall;
 pub mod report;
 pub mod signal;
+pub mod usage;
 pub mod verdict;

@@ -10,10 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use anthill_contracts::id::{ModelName, ScopePath, SignalId};
 use anthill_contracts::job::choice::{TrackRecord, option_of};
 use anthill_contracts::knowledge::recall::{RecallRequest, RunReport};
-use anthill_contracts::knowledge::signal::{Arm, BundleClass, GuardMode, Origin, Receipt, SignalState};
+use anthill_contracts::knowledge::signal::{
+    Arm, BundleClass, EDIT_SOURCE, GuardMode, IMPORT_SOURCE, Origin, Receipt, SignalState,
+};
 use anthill_contracts::ports::clock::Timestamp;
 
 use crate::base::choose::{Choice, Chooser, Decided, NOVEL_RUNS};
+use crate::base::counters::Counters;
 use crate::base::cut::Snapshots;
 use crate::base::holdings::{Holdings, indexed_signal};
 use crate::base::learn::Learner;
@@ -36,6 +39,7 @@ mod choices;
 mod choose;
 mod conventions;
 mod corrections;
+mod counters;
 mod curate;
 mod cut;
 mod erasure;
@@ -44,6 +48,7 @@ mod external;
 mod guards;
 mod holdings;
 mod learn;
+mod recurrence;
 mod report;
 mod retraction;
 mod route;
@@ -69,7 +74,7 @@ pub use report::Query;
 pub use retraction::Retraction;
 pub use shipped::{SHIPPED_RUNS_MAX, Shipped};
 pub use upkeep::{Findings, Survey, Ticked};
-pub use verdicts::revised_run;
+pub use verdicts::{VERDICT_SOURCE, revised_run};
 pub use views::VIEW_MS;
 
 /// The knowledge of one node.
@@ -84,6 +89,7 @@ pub struct KnowledgeBase {
     /// When aging notes were last looked for.
     renewed_at: u64,
     counts: Counts,
+    counters: Counters,
     /// The tenant that a tick has looked after last.
     looked_after: Option<u128>,
 }
@@ -114,6 +120,7 @@ impl KnowledgeBase {
             aging: BTreeSet::new(),
             renewed_at: 0,
             counts: Counts::default(),
+            counters: Counters::default(),
             looked_after: None,
         }
     }
@@ -236,9 +243,14 @@ impl KnowledgeBase {
                 if known.verdict != Verdict::Withheld && known.runs < NOVEL_RUNS {
                     self.trials.start(signal.id, asked.receipt_id, now);
                 }
-            } else if self.held.needs_renewal(signal.created.0, now) {
-                self.aging
-                    .insert((Origin::tenant_number(&asked.tenant), signal.id));
+                continue;
+            }
+            let lesson = (Origin::tenant_number(&asked.tenant), signal.id);
+            if self.held.needs_renewal(signal.created.0, now) {
+                self.aging.insert(lesson);
+            }
+            if known.verdict != Verdict::Withheld {
+                *self.counters.showings.entry(lesson).or_default() += 1;
             }
         }
         let reads_text = asked.reads_text || asked.models.iter().any(|model| model.reads_text);
@@ -329,6 +341,9 @@ impl KnowledgeBase {
     /// Takes in a signal. One that says the same as a known one pools with it; one that says nearly the same counts
     /// with it from now on.
     pub fn contribute(&mut self, contribution: &Contribution, now: u64) -> Result<Contributed, Refusal> {
+        if [EDIT_SOURCE, IMPORT_SOURCE].contains(&&*contribution.proposal.source) {
+            return self.import_lesson(contribution, now);
+        }
         self.learner().contribute(contribution, now)
     }
 

@@ -114,6 +114,7 @@ pub use call_answer::{CallAnswer, CallAnswerKind};
 pub use child_protocol::{ChildOrder, ChildReport, RelayedAnswer};
 pub use inheritance::Inheritance;
 pub use ladder::tier_end;
+pub(super) use learning::cost_of;
 pub use learning::unreported;
 pub use listed_text::{ListedText, LoadedText};
 pub use listing::Listed;

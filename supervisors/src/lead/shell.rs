@@ -75,6 +75,7 @@ pub(crate) use slot::{ControlRequest, LeadSlot};
 mod appender;
 mod branches;
 mod children;
+mod corrections;
 pub(crate) mod counts;
 mod inputs;
 mod registry;
@@ -200,6 +201,7 @@ pub(crate) struct LeadShell {
     blackboard: Option<ActorCell>,
     registry: AgentRegistry<AgentHandle>,
     branches: Branches,
+    corrections: corrections::Corrections,
     children: children::OrderSenders,
     /// Whether agents wait for budget; see [`Origin::awaited`].
     budget_waits: watch::Sender<bool>,
@@ -362,6 +364,7 @@ impl LeadShell {
             ports,
             blackboard: None,
             registry: AgentRegistry::default(),
+            corrections: corrections::Corrections::default(),
             branches: Branches::new(ends_to(myself.clone())),
             children: BTreeMap::new(),
             budget_waits: watch::Sender::new(false),
@@ -531,7 +534,7 @@ impl LeadShell {
             AgentTask::Review(task) => Arc::new(CriticBehavior::new(*task)),
             AgentTask::Work(task) => match self.machine.job().children.call_of(key.task_id) {
                 Some(call) => Arc::new(RelayBehavior(*task, Arc::clone(call))),
-                None => Arc::new(WorkerBehavior::new(*task)),
+                None => Arc::new(WorkerBehavior::new(*task).corrected(self.corrections.take(key.task_id))),
             },
         };
         let arguments = AgentArguments {
@@ -843,6 +846,7 @@ fn agent_ports(
         models: Arc::clone(&services.ports.models),
         executor: services.ports.executor.clone(),
         gate: services.ports.gate.clone(),
+        knowledge: Arc::clone(&services.ports.knowledge),
         rules: services.ports.policy.rules(roles.bundle())?,
         blackboard: arguments.blackboard.clone(),
         tools: roles.tools_beside(&tools),
@@ -1022,7 +1026,11 @@ impl LeadShell {
     pub(super) fn report_run(&mut self, report: RunReport) {
         let receipt_id = report.receipt.receipt_id;
         let knowledge = Arc::clone(&self.arguments.services.ports.knowledge);
+        let cost = super::machine::cost_of(self.machine.job(), &report);
         self.spawn(async move {
+            if let Some(cost) = cost {
+                knowledge.count_cost(&report.receipt, cost);
+            }
             let kept = tell(&*knowledge, report).await;
             if !kept {
                 metrics::conclusion_given_up("run");
@@ -1061,7 +1069,7 @@ impl LeadShell {
     pub(super) fn look_up(&mut self, lookup: Lookup) {
         let (ports, job_id) = (self.ports.clone(), self.arguments.job_id);
         let (task_id, shares_work) = (lookup.task_id, self.machine.shares_work(lookup.task_id));
-        let knowledge = Arc::clone(&self.arguments.services.ports.knowledge);
+        let corrections = self.corrections.clone();
         self.spawn(async move {
             let key = key_of(&lookup, &ports).await.filter(|_| shares_work);
             let memo = match key {
@@ -1075,7 +1083,15 @@ impl LeadShell {
                 }
             };
             let memo = match memo {
-                Some(memo) if knowledge.is_rejected(&lookup.spec.tenant, memo.task_id).await => None,
+                Some(memo)
+                    if ports
+                        .knowledge
+                        .is_rejected(&lookup.spec.tenant, memo.task_id)
+                        .await =>
+                {
+                    corrections.prepare(&ports, &lookup, &memo).await;
+                    None
+                }
                 memo => memo,
             };
             happened(LeadInput::MemoLookedUp { task_id, key, memo })

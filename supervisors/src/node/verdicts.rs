@@ -7,10 +7,12 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TaskId};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::spec::RoutingSpec;
+use anthill_contracts::job::step::StepKind;
 use anthill_contracts::knowledge::external::RunVerdict;
 use anthill_contracts::knowledge::signal::{Receipt, worker_receipt};
 use anthill_contracts::knowledge::verdict::{JobVerdict, VerdictResponse, lesson_text};
 use anthill_contracts::ports::knowledge::KnowledgeError;
+use anthill_contracts::ports::model::ModelReply;
 use anthill_contracts::ports::store::{Store, StoreError};
 use anthill_knowledge::Teaching;
 use futures::{StreamExt as _, stream};
@@ -70,6 +72,11 @@ impl Node {
             receipts.extend(self.worker_receipts(store, *job_id, tasks).await?);
         }
         check_receipts(verdict, receipts.len())?;
+        if on_run.score_milli == 0 {
+            for (job_id, tasks) in tasks {
+                self.reject_cached_replies(store, *job_id, tasks).await?;
+            }
+        }
         // An earlier verdict may have reached another node.
         self.knowledge.catch_up().await?;
         let mut judging = stream::iter(receipts)
@@ -99,6 +106,26 @@ impl Node {
             ));
         }
         Ok(response)
+    }
+
+    /// Keeps the answer cache from serving the replies of these tasks again, whether they were stored in it or came from it.
+    async fn reject_cached_replies(
+        &self,
+        store: &dyn Store,
+        job_id: JobId,
+        tasks: &BTreeSet<TaskId>,
+    ) -> Result<(), UserError> {
+        let Some(spec) = store.spec(job_id).await?.filter(|spec| spec.work.cache.is_some()) else {
+            return Ok(());
+        };
+        let mut replies = Vec::new();
+        for step in store.steps(job_id).await? {
+            if tasks.contains(&step.task_id) && matches!(step.kind, StepKind::Model { .. }) {
+                let reply = serde_json::from_slice::<ModelReply>(store.blob(step.answer).await?.bytes());
+                replies.extend(reply.map(|reply| reply.content_digest()));
+            }
+        }
+        Ok(self.knowledge.reject_replies(&spec.tenant, replies).await?)
     }
 
     async fn worker_receipts(

@@ -78,7 +78,7 @@ fn a_model_is_asked_for_lessons_only_if_its_work_is_scored() {
         );
         place.write(
             "desk/roles/clerk.md",
-            format!("---\nanthill: {{output: label{checks}}}\n---\nLabel it."),
+            format!("---\nanthill: {{output: label{checks}}}\n---\nLabel it.{{% if lessons %}} Add lessons.{{% endif %}}"),
         );
         place.write(
             "desk/plans/default.toml",

@@ -1,6 +1,6 @@
 //! The jobs in which a model writes lessons.
 
-use anthill_kit::model_server::{ModelServer, Protocol};
+use anthill_kit::model_server::{Call, ModelServer, Protocol};
 use anthill_kit::served::Served;
 use anthill_kit::wait::wait_for;
 use serde_json::{Value, json};
@@ -55,7 +55,7 @@ fn a_failure_and_a_later_success_become_lessons_within_the_limits() {
     );
     let pair = model.calls()[1].user();
     assert!(
-        pair.starts_with(expected) && pair.contains("Accepted attempt: 4.3."),
+        pair.contains(expected) && pair.contains("Accepted attempt: 4.3."),
         "{pair}"
     );
 
@@ -200,4 +200,58 @@ fn consolidation_merges_in_the_background_and_keeps_the_lineage() {
             .is_some_and(|all| all.contains(&short["signal"]))
     );
     assert_eq!(model.calls().len(), 2);
+}
+
+#[test]
+fn a_jobs_task_is_read_whole_and_may_replace_a_lesson_until_the_job_is_erased() {
+    let model = ModelServer::start(|call| {
+        let user = call.user();
+        call.says(match user.contains("Record of the work") {
+            true if user.contains("1. Put the day first.") => {
+                "replace 1: Write the day, a dot and the month."
+            }
+            true => "Put the day first.",
+            false if call.body().to_string().contains("rejected") => "4.3.",
+            false => "3/4",
+        })
+    });
+    let place = crate::cli::workplace();
+    place.write("b/bundle.toml", "name = 'b'");
+    place.write("b/roles/dates.md", "---\nanthill: {output: text, scope: dates, checks: [{program: [sh, programs/check.sh]}]}\n---\nWrite.");
+    place.write(
+        "b/programs/check.sh",
+        "grep -q '4\\.3' || { echo 'expected 4.3.'; exit 1; }",
+    );
+    let tables = "[knowledge]\ncontrol_share = 0.0\naudit_share = 0.0\nreflection.model = 'fake/m'\n[serve.bundles]\nb = 'b'";
+    let served = Served::start_in(place, &model.config(Protocol::Openai, tables));
+    let run = |goal: &str, user: Option<&str>| {
+        let job = json!({ "name": "b", "bundle": "b", "goal": goal, "model": "fake/m", "user": user });
+        let job_id = served.submit(&served.admin_key, &job);
+        served.wait_until(&job_id, "succeeded");
+        job_id
+    };
+    run("Write the date of Ada's birth.", Some("ada"));
+    let teacher = run("Write the date.", None);
+    wait_for_lesson(&served, "reflection", "Put the day first.");
+    run("Write the date again.", None);
+    wait_for_lesson(&served, "reflection", "Write the day, a dot and the month.");
+    assert_eq!(
+        wait_for_lesson(&served, "reflection", "Put the day first.")["state"],
+        "retired"
+    );
+    let mut records: Vec<_> = model.calls().iter().map(Call::user).collect();
+    records.retain(|user| user.contains("Record of the work"));
+    assert!(
+        records.len() == 2
+            && ["3/4", "expected 4.3.", "[outcome] succeeded"]
+                .iter()
+                .all(|part| records[0].contains(part)),
+        "{records:?}"
+    );
+    served.place.run(["erase", "job", &teacher, "--yes"]).ok();
+    assert!(
+        !json!(signals(&served, "dates"))
+            .to_string()
+            .contains("a dot and the month")
+    );
 }

@@ -1,8 +1,10 @@
 //! Inputs, outputs, model calls and restarts of Rust agents.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anthill::config::{Config, Overrides};
 use anthill::contracts::job::run::JobUpdate;
 use anthill::contracts::ports::conversations::{ConversationEvent, ConversationUpdate, NewMessage};
 use anthill::{Agent, Context, Result, Runtime, StepEffect, Submission, Tool};
@@ -460,5 +462,45 @@ async fn an_agent_holds_a_conversation_across_restarts() {
     assert!(
         prompt.contains("bees") && prompt.contains(r#"Note "town": "Delft""#),
         "{prompt}"
+    );
+}
+
+#[tokio::test]
+async fn a_repaired_call_teaches_an_agent_on_another_node() {
+    let places = [workplace(), workplace()];
+    let mut shown = Vec::new();
+    for place in &places {
+        let tool = Tool::read(
+            "find",
+            "Finds an order.",
+            |Order { order }| async move { Ok(order) },
+        );
+        let agent = |context: Context, _: String| async move {
+            assert!(
+                context
+                    .tool::<u32>("find", json!({ "order": "seven" }))
+                    .await
+                    .is_err()
+            );
+            context.tool::<u32>("find", Order { order: 7 }).await?;
+            Ok(context.lessons().join("\n"))
+        };
+        let file = place.write(
+            "library.toml",
+            "[knowledge]\ncontrol_share = 0.0\naudit_share = 0.0",
+        );
+        let config = Config::load(Some(Path::new(&file)), Overrides::default()).expect("a configuration");
+        let parts = Runtime::builder(place.path(".anthill")).config(config).tool(tool);
+        let runtime = parts.agent("clerk", agent).start().await.expect("it starts");
+        let job = submitted(&runtime, "clerk", "Find it.").await;
+        shown.push(job.output::<String>().await.expect("it succeeds"));
+        runtime.shutdown().await.expect("it stops");
+        let export = places[0].path("a.bin").display().to_string();
+        place.run(["knowledge", "export", &export]).ok();
+        places[1].run(["knowledge", "import", &export]).ok();
+    }
+    assert!(
+        shown[0].is_empty() && shown[1].contains(r#"`order` from text of the form "a" to an integer"#),
+        "{shown:?}"
     );
 }

@@ -6,6 +6,9 @@ use anthill_kit::postgres::Postgres;
 use anthill_kit::reading_model::{Act, Reading};
 use serde_json::json;
 
+mod notes;
+mod ownership;
+
 use super::Project;
 use crate::erasure::{CANARY, in_files};
 
@@ -102,6 +105,41 @@ fn a_team_member_on_a_second_node_does_not_repeat_it_either() {
         });
     }
     assert_eq!(models.map(|model| model.calls().len()), [4, 3]);
+}
+
+#[test]
+fn a_chat_that_learns_and_a_program_do_not_repeat_it_on_a_second_node() {
+    let Some(postgres) = Postgres::start() else { return };
+    let mut cluster = Cluster::start(&postgres.database(), 0, "");
+    // SDK workers speak the same protocol.
+    let program = r#"read -r task; case $task in *KEY-cents*) sql=cents;; *) sql=total;; esac; echo "{\"finish\": \"sum($sql)\"}""#;
+    let models = [analyst("output: text"), analyst("output: text")].map(|Project { model, place }| {
+        place.write("p/bundle.toml", "name = 'p'");
+        place.write("p/roles/script.md", format!("---\nanthill: {{output: text, rounds: 0, run: {{program: [sh, programs/sql.sh]}}, {CHECK}}}\n---\n"));
+        place.write("p/programs/sql.sh", program);
+        place.write("p/programs/check.sh", place.read("b/programs/check.sh"));
+        let tables = "[knowledge]\ncontrol_share = 0.0\naudit_share = 0.0\n[serve.bundles]\nb = 'b'\np = 'p'";
+        cluster.add(place, &model.config(Protocol::Openai, tables));
+        model
+    });
+    for (key, node, status) in [("a", &cluster[0], "failed"), ("b", &cluster[1], "succeeded")] {
+        let job = json!({ "name": "p", "bundle": "p", "goal": format!("Report {key}.") });
+        node.wait_until(&node.submit(&node.admin_key, &job), status);
+        let start = json!({ "job": { "name": "b", "bundle": "b", "model": "fake/m" }, "learns": true });
+        let sent = node.admin(
+            ("POST", &format!("/v1/conversations/{key}/messages")),
+            Some(&json!({ "text": "Revenue?", "settings": start })),
+        );
+        assert!(sent.status < 300, "{}", sent.text());
+        anthill_kit::wait::wait_for("the reply and the lessons", || {
+            let has = |path: &str, text| cluster[1].admin(("GET", path), None).text().contains(text);
+            let has_lessons = ["analyst", "script"]
+                .iter()
+                .all(|role| has(&format!("/v1/knowledge/signals?scope=work/{role}"), "KEY-cents"));
+            (has_lessons && has(&format!("/v1/conversations/{key}/entries"), "sum(cents)")).then_some(())
+        });
+    }
+    assert_eq!(models.iter().map(|model| model.calls().len()).sum::<usize>(), 3);
 }
 
 #[test]
@@ -280,25 +318,4 @@ fn an_outage_or_a_refusal_is_no_lesson() {
         project.role("clerk", "tools: [stock]\nanthill: {output: text}", "Help again.");
         assert_eq!(project.requests_of(&[]).len(), 3, "{error}");
     }
-}
-
-#[test]
-fn a_result_that_a_person_has_rejected_is_not_reused() {
-    let project = Project::new(|read| {
-        Act::say(json!({ "queue": if read.has("KEY-cards") { "KEY-cards" } else { "other" } }))
-    });
-    project.role(
-        "router",
-        "anthill: {fields: {queue: string}}",
-        "Route: {{ text }}",
-    );
-    let rows = ["My PIN is blocked.", "Where do I sign up?"];
-    project.requests_of_rows(&rows, &[]);
-    project
-        .place
-        .write("fixed.csv", "text,queue\nMy PIN is blocked.,KEY-cards\n");
-    project.place.run(["job", "correct", "b", "fixed.csv"]).ok();
-    assert_eq!(project.requests_of_rows(&rows, &[]).len(), 1);
-    assert!(project.result().contains("blocked.,KEY-cards"));
-    assert_eq!(project.requests_of_rows(&rows, &[]).len(), 0);
 }

@@ -24,7 +24,7 @@ fn flaws_above_the_bound_are_only_counted() {
             reason: ReasonCode::ContractViolation,
             detail: "wrong".to_owned(),
         };
-        let Message::User { text, .. } = rejection(&vec![flaw; count], crate::testing::roles()) else {
+        let Message::User { text, .. } = rejection(&vec![flaw; count], crate::testing::roles(), false) else {
             panic!("it is told as a user's turn");
         };
         (

@@ -18,6 +18,7 @@ use anthill_contracts::job::rows::BatchResults;
 use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::why::Why;
+use anthill_contracts::knowledge::usage::JobLessons;
 use anthill_contracts::knowledge::verdict::{JobVerdict, VerdictResponse};
 use anthill_contracts::ports::calls::{CallAudit, CallAuditQuery, CallFilter, CallView};
 use anthill_contracts::ports::colony::{
@@ -168,6 +169,11 @@ impl JobReads for Jobs {
                 .get(&format!("/v1/jobs/{to}/diff"), &ComparisonQuery { from })?;
             self.0.answer::<Comparison>(request).await
         })
+    }
+
+    fn lessons(&self, job_id: JobId) -> Answer<'_, JobLessons> {
+        let request = self.0.request(Method::GET, &format!("/v1/jobs/{job_id}/lessons"));
+        Box::pin(self.0.answer(request))
     }
 
     fn batch(&self, job_id: JobId, batch: usize) -> Answer<'_, BatchResults> {

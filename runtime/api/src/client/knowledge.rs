@@ -8,6 +8,7 @@ use anthill_contracts::knowledge::report::{
     ContributionOutcome, ImportOutcome, KnowledgeQuery, KnowledgeStats, QueryAnswer, Reach,
     RevocationRequest, SignalContribution, SignalFilter, SignalLife, SignalRow,
 };
+use anthill_contracts::knowledge::usage::KindCost;
 use anthill_contracts::ports::colony::{Answer, KnowledgeControl, KnowledgeReads};
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Method, RequestBuilder};
@@ -57,6 +58,11 @@ impl KnowledgeReads for Knowledge {
     fn stats(&self) -> Answer<'_, KnowledgeStats> {
         let request = self.0.request(Method::GET, "/v1/knowledge/stats");
         Box::pin(self.0.answer::<KnowledgeStats>(request))
+    }
+
+    fn costs(&self) -> Answer<'_, Vec<KindCost>> {
+        let request = self.0.request(Method::GET, "/v1/knowledge/costs");
+        Box::pin(async { Ok(self.0.answer::<Page<KindCost>>(request).await?.rows) })
     }
 
     fn export(&self, known: Vec<u8>) -> Answer<'_, Vec<u8>> {

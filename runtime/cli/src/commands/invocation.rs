@@ -6,12 +6,14 @@ use std::ffi::OsString;
 
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
-use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Subcommand as _};
+use clap::{Arg, ArgAction, ArgMatches, CommandFactory as _, FromArgMatches as _, Subcommand as _};
 
 use super::approval::bulk::BulkCommand;
-use super::{Arguments, Command, Common, groups};
+use super::{Arguments, Command, Common, RunArguments, groups};
 use crate::console::{Console, Failure};
 use crate::{call, config};
+
+const TEACH: &str = "teach";
 
 /// A parsed command line with any command, including those that [`Arguments`] cannot hold.
 #[derive(Debug)]
@@ -26,6 +28,8 @@ pub struct Invocation {
 enum Action {
     Public(Box<Command>),
     BulkApproval(BulkCommand),
+    /// `run --teach`.
+    Teach(Box<RunArguments>),
 }
 
 impl Invocation {
@@ -33,6 +37,13 @@ impl Invocation {
     pub fn definition() -> clap::Command {
         Arguments::command().mut_subcommands(|command| match command.get_name() {
             "approval" => BulkCommand::augment_subcommands(command),
+            "run" => command.arg(
+                Arg::new(TEACH)
+                    .long(TEACH)
+                    .action(ArgAction::SetTrue)
+                    .help_heading("Rows")
+                    .help("After the run, rate each row by `--expected`, and teach the wrong ones their answers"),
+            ),
             _ => command,
         })
     }
@@ -43,6 +54,9 @@ impl Invocation {
         let action = match matches.subcommand() {
             Some(("approval", below)) if below.subcommand_name().is_some_and(BulkCommand::has_subcommand) => {
                 Action::BulkApproval(BulkCommand::from_arg_matches(below)?)
+            }
+            Some(("run", below)) if below.get_flag(TEACH) => {
+                Action::Teach(Box::new(RunArguments::from_arg_matches(below)?))
             }
             _ => Action::Public(Box::new(Command::from_arg_matches(&matches)?)),
         };
@@ -60,6 +74,7 @@ impl Invocation {
                 },
                 console,
             ),
+            Action::Teach(arguments) => super::run::run(&common, *arguments, true, console),
             Action::BulkApproval(command) => command.perform(&common, console),
         }
     }

@@ -15,6 +15,7 @@ use anthill_contracts::knowledge::report::{
     KnowledgeStats, RevocationRequest, Revoked, SignalContribution, SignalFilter,
 };
 use anthill_contracts::knowledge::signal::{Polarity, Proposal, SignalBody, SignalState, Trigger};
+use anthill_contracts::knowledge::usage::KindCost;
 use anthill_contracts::ports::colony::{KnowledgeControl, KnowledgeReads};
 use anthill_contracts::ports::identity::Caller;
 use anthill_signals::choice::route;
@@ -38,6 +39,7 @@ mod life;
 mod query;
 mod reach;
 mod skill;
+mod text_file;
 
 pub use arguments::KnowledgeCommand;
 pub(super) use external::lesson_line;
@@ -78,6 +80,9 @@ pub(super) fn perform(
         }),
         KnowledgeCommand::Contribute(asked) => contribute(setting, asked, console),
         KnowledgeCommand::Revoke(asked) => blocking::block_on_all_cores(revoke(setting, asked, console)),
+        KnowledgeCommand::Import { file } if text_file::is_text(&file) => {
+            blocking::block_on_all_cores(text_file::import(setting, &file, console))
+        }
         KnowledgeCommand::Import { file } => import(setting, &file, console),
         KnowledgeCommand::List(filter) => blocking::block_on(list(setting, filter, console)),
         KnowledgeCommand::Show { signal, tenant } => blocking::block_on(async {
@@ -93,11 +98,20 @@ pub(super) fn perform(
         KnowledgeCommand::Query(asked) => blocking::block_on(query::perform(setting, asked, console)),
         KnowledgeCommand::Stats { tenant, kind } => blocking::block_on(async {
             let knowledge = looked_at(setting, tenant).await?;
-            match kind {
-                Some(kind) => benefit::show_kind(&knowledge.benefit().await?, &kind, console),
-                None => show_stats(&knowledge.stats().await?, &setting.call, console),
+            if let Some(kind) = kind {
+                return benefit::show_kind(&knowledge.benefit().await?, &kind, console);
             }
+            // An older daemon does not count them.
+            let costs = knowledge.costs().await.unwrap_or_default();
+            show_stats(&knowledge.stats().await?, &costs, &setting.call, console)
         }),
+        KnowledgeCommand::Export {
+            file,
+            since: None,
+            tenant,
+        } if text_file::is_text(&file) => {
+            blocking::block_on(text_file::export(setting, &file, tenant, console))
+        }
         KnowledgeCommand::Export { file, since, tenant } => {
             export(setting, (&file, since.as_deref()), tenant, console)
         }
@@ -241,9 +255,16 @@ fn signed(value: f64) -> String {
     format!("{:+.3}", value.clamp(-1.0, 1.0))
 }
 
-fn show_stats(told: &KnowledgeStats, call: &Call, console: &mut Console) -> Result<u8, Failure> {
+fn show_stats(
+    told: &KnowledgeStats,
+    costs: &[KindCost],
+    call: &Call,
+    console: &mut Console,
+) -> Result<u8, Failure> {
     if console.is_json() {
-        console.document(&json!(told))?;
+        let mut document = json!(told);
+        document["costs"] = json!(costs);
+        console.document(&document)?;
         return Ok(0);
     }
     let KnowledgeStats {
@@ -258,6 +279,7 @@ fn show_stats(told: &KnowledgeStats, call: &Call, console: &mut Console) -> Resu
         .map(|(state, count)| format!("{} {state}", words::count(*count)))
         .collect();
     benefit::show(benefit, console)?;
+    benefit::show_costs(costs, console)?;
     console.line("")?;
     console.line(format!("signals            {}", by_state.join(", ")))?;
     console.line(format!(
@@ -384,7 +406,7 @@ async fn consolidate(
         words::counted(started.jobs.len() as u64, "job")
     ))?;
     if started.jobs.is_empty() {
-        console.line("  no near duplicates or long lessons are left to rewrite")?;
+        console.line("  no near duplicates are left to merge")?;
     }
     for job_id in started.jobs {
         console.line(format!("  {job_id}"))?;

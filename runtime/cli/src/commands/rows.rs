@@ -93,6 +93,16 @@ pub(super) fn correct(
         }
         let corrections = Corrections::read(file, layout, &setting.config.data.dir)?;
         let verdicts = corrections.verdicts(&*jobs, job_id, unchanged).await?;
+        let name = jobs.show(job_id).await?.row.name;
+        if let Some(newest) = prefix::job(&*jobs, &name)
+            .await
+            .ok()
+            .filter(|newest| *newest != job_id)
+        {
+            notices::notice(&format!(
+                "warning: {newest} is newer; for a row that it has redone or corrected, only a correction of that job counts"
+            ));
+        }
         drop(jobs);
         let place = connect::workplace(&setting).await?;
         let mut ratings = Vec::new();
@@ -111,7 +121,7 @@ pub(super) fn correct(
             console.document(&json!({ "job_id": job_id, "corrected": corrected, "good": good }))?;
         } else {
             console.line(format!(
-                "{job_id}: {} corrected, {good} rated good; the next run does the corrected rows again, and shows them your answers",
+                "{job_id}: {} corrected, {good} rated good; the next run keeps your answers, and shows them to similar rows",
                 words::counted(corrected, "row")
             ))?;
         }
@@ -287,7 +297,9 @@ impl Corrections {
                 }
                 Value::Number(_) if !text.contains(char::is_numeric) => "a number".to_owned(),
                 _ => {
-                    changes.push(format!("{} = {}", field.name(), json!(choice.unwrap_or(&text))));
+                    let typed = unescaped(after.text());
+                    let answer = choice.map_or_else(|| typed.trim(), String::as_str);
+                    changes.push(format!("{} = {}", field.name(), json!(answer)));
                     continue;
                 }
             };

@@ -25,7 +25,12 @@ use crate::view::Audience;
 use crate::{blocking, boot, bundles, config, connect, notices};
 
 /// Carries out one job. What is wrong with it is told before the data directory is touched.
-pub(super) fn run(common: &Common, arguments: RunArguments, console: &mut Console) -> Result<u8, Failure> {
+pub(super) fn run(
+    common: &Common,
+    arguments: RunArguments,
+    teaches: bool,
+    console: &mut Console,
+) -> Result<u8, Failure> {
     let RunArguments {
         job:
             JobArguments {
@@ -69,6 +74,10 @@ pub(super) fn run(common: &Common, arguments: RunArguments, console: &mut Consol
         )
         .into());
     }
+    if teaches && (spec.rows.as_ref().is_none_or(|rows| rows.expected.is_none()) || !spec.knowledge.used) {
+        let message = "`--teach` needs `--rows FILE` and `--expected COLUMN`, in a job that uses knowledge";
+        return Err(UserError::new(&codes::USAGE, message).into());
+    }
     if !common.quiet {
         warn_about_agents(&spec);
         warn_about_monorepo(&spec);
@@ -82,6 +91,7 @@ pub(super) fn run(common: &Common, arguments: RunArguments, console: &mut Consol
             session.account_for_metrics();
         }
         session.is_strict = ending.strict;
+        session.teaches = teaches;
         if has_question_of_file {
             session.hint("using the goal from the job file; override it with `--goal TEXT`");
         }

@@ -9,6 +9,7 @@ use anthill_contracts::job::document::Skipped;
 use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::job::trouble::Trouble;
+use anthill_contracts::knowledge::usage::JobLessons;
 use anthill_contracts::ports::model::Billing;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
 use serde::Serialize;
@@ -74,6 +75,10 @@ pub struct Summary {
     pub questions: Vec<OpenQuestion>,
     /// Its writes, and its calls that need a person.
     pub effects: Effects,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) lessons: Option<JobLessons>,
+    #[serde(skip)]
+    pub(crate) lessons_line: Option<String>,
     /// How printed commands are called.
     #[serde(skip)]
     call: Call,
@@ -185,6 +190,8 @@ impl Summary {
             resume: resume_command(row, call),
             questions: Vec::new(),
             effects: Effects::default(),
+            lessons: None,
+            lessons_line: None,
             call: call.clone(),
             next: resume_command(row, call)
                 .unwrap_or_else(|| call.command(&format!("job {look} {}", row.job_id))),
@@ -220,6 +227,9 @@ impl Summary {
             console.line(format!("  {head:<8} {line}"))?;
         }
         self.print_score(console)?;
+        if let Some(line) = &self.lessons_line {
+            console.line(format!("  lessons  {line}"))?;
+        }
         if self.tasks_reused > 0 {
             let reused = words::counted(self.tasks_reused, "task");
             let wall = match self.saved.wall_ms {

@@ -62,7 +62,9 @@ pub(super) async fn list(visit: &Visit) -> View {
 }
 
 fn lessons(visit: &Visit, rows: &[SignalRow]) -> Markup {
-    html! { @for row in rows { tr id=(row.signal) {
+    // What users and their agents have written comes before the strategies, most of which are built in.
+    let (lessons, strategies): (Vec<_>, Vec<_>) = rows.iter().partition(|row| row.body.text().is_some());
+    html! { @for row in lessons.into_iter().chain(strategies) { tr id=(row.signal) {
         td.main { a href=(visit.link(&format!("knowledge/{}", row.signal), &[])) { (shortened(&wording(&row.body), 160)) } div.muted { (row.scope) " · " (row.source) } }
         td { (badge(row.state.as_str())) @if row.pinned { " " (badge("pinned")) } }
         td.number { (format!("{:.0}", row.runs)) }

@@ -38,6 +38,7 @@ use crate::knowledge::report::{
     ContributionOutcome, ImportOutcome, KnowledgeQuery, KnowledgeStats, QueryAnswer, Reach,
     RevocationRequest, SignalContribution, SignalFilter, SignalLife, SignalRow,
 };
+use crate::knowledge::usage::{JobLessons, KindCost};
 use crate::knowledge::verdict::{JobVerdict, VerdictResponse};
 use crate::ports::calls::{CallAudit, CallAuditQuery, CallFilter, CallView};
 use crate::ports::clock::Timestamp;
@@ -236,6 +237,11 @@ pub trait JobReads: Send + Sync {
         Box::pin(async move { Err(table::invalid(format!("{job_id} has no batch {batch}"))) })
     }
 
+    /// Returns the lessons that it has learned and used.
+    fn lessons(&self, _job_id: JobId) -> Answer<'_, JobLessons> {
+        Box::pin(async { Ok(JobLessons::default()) })
+    }
+
     /// Returns all rows as a file. `filter` may change each batch first.
     fn table<'a>(
         &'a self,
@@ -342,6 +348,11 @@ pub trait KnowledgeReads: Send + Sync {
         Box::pin(async { Ok(self.stats().await?.benefit) })
     }
 
+    /// Returns what checked work has cost in each kind of task, the most costly first.
+    fn costs(&self) -> Answer<'_, Vec<KindCost>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
     /// Everything that the tenant may carry elsewhere, without what the older export `known` holds; that may be empty.
     fn export(&self, known: Vec<u8>) -> Answer<'_, Vec<u8>>;
 }
@@ -371,7 +382,7 @@ pub trait KnowledgeControl: Send + Sync {
     /// Pins or unpins a lesson for the caller's tenant.
     fn pin(&self, pin: Pin) -> Answer<'_, ()>;
 
-    /// Starts jobs that merge and shorten the lessons of the caller's tenant.
+    /// Starts jobs that merge the near-duplicate lessons of the caller's tenant.
     fn consolidate(&self) -> Answer<'_, Consolidation>;
 
     /// Adds a signal.

@@ -4,10 +4,12 @@ use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 use crate::codes::{self, Code};
+use crate::digest::Digest;
 use crate::fault::UserError;
 use crate::id::{JobId, ReceiptId, TaskId, TenantId};
 use crate::knowledge::recall::{Cut, RecallRequest, RunReport};
 use crate::knowledge::signal::Receipt;
+use crate::knowledge::usage::WorkCost;
 use crate::ports::clock::Timestamp;
 use crate::ports::cluster::Stored;
 use crate::ports::store::Scrub;
@@ -32,6 +34,24 @@ pub trait Knowledge: Send + Sync {
     fn is_rejected(&self, _tenant: &TenantId, _task_id: TaskId) -> BoxFuture<'_, bool> {
         Box::pin(std::future::ready(false))
     }
+
+    /// Returns the right answer in a person's verdict on a task, followed by its comment in parentheses if it has one.
+    fn correction(&self, _tenant: &TenantId, _task_id: TaskId) -> BoxFuture<'_, Option<String>> {
+        Box::pin(std::future::ready(None))
+    }
+
+    /// Returns whether a person has rejected work with this reply since the answer cache stored it.
+    fn is_reply_rejected(
+        &self,
+        _tenant: &TenantId,
+        _reply: Digest,
+        _stored: Timestamp,
+    ) -> BoxFuture<'_, bool> {
+        Box::pin(std::future::ready(false))
+    }
+
+    /// Adds a checked task to the statistics on cost. It may be lost.
+    fn count_cost(&self, _receipt: &Receipt, _cost: WorkCost) {}
 }
 
 /// Turns texts into directions of meaning, so that a signal is found that says the same in other words.

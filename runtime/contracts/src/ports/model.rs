@@ -307,6 +307,12 @@ pub enum CacheUse {
 }
 
 impl ModelReply {
+    /// Returns a hash of its text and its calls, which the answer cache preserves.
+    pub fn content_digest(&self) -> Digest {
+        let calls = serde_json::json!(self.tool_calls).to_string();
+        Digest::of_parts([self.text.as_bytes(), calls.as_bytes()])
+    }
+
     /// Returns the error, if it is a failed try that ends its request.
     pub fn error(&self) -> Option<&ModelError> {
         match self.after_failure.as_deref()? {

@@ -57,7 +57,7 @@ pub struct KnowledgeConfig {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ReflectionConfig {
-    /// The model. It receives redacted excerpts of tasks, attempts and lessons. Since 0.1.
+    /// The model. It receives redacted excerpts of tasks, attempts, transcripts and lessons. Since 0.1.
     pub model: ModelName,
     /// The budget of each job. `tokens_out` defaults to 2000 and `steps` to 2. Since 0.1.
     #[serde(default)]

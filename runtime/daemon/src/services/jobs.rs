@@ -60,6 +60,7 @@ mod control;
 mod copies;
 mod draining;
 mod leads;
+mod lessons;
 mod opening;
 mod ownership;
 mod peers;

@@ -133,7 +133,12 @@ impl KnowledgeService {
                 }
             }
         };
-        tokio::join!(reflection.collect(), consolidating);
+        let control = self.0.arguments.control.as_deref();
+        tokio::join!(
+            reflection.collect(),
+            reflection.reflect_on_runs(control),
+            consolidating
+        );
     }
 }
 

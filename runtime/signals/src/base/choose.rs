@@ -32,6 +32,7 @@ use crate::beliefs::view::{BeliefCache, ReadContext};
 use crate::choice::draw::{self, Lot, Reach, chance};
 use crate::choice::retrieval::{self, Vector};
 use crate::choice::{hygiene, way};
+use crate::facts::fact::ScopeId;
 use crate::facts::fixed;
 use lessons::LessonSelector;
 
@@ -154,10 +155,29 @@ impl Chooser<'_> {
         }
     }
 
+    /// Returns whether the run is one of those that are shown nothing.
+    fn arm(&self, ask: &RecallRequest) -> Arm {
+        let cells = self.held.replica.scope_cells(ScopeId::of(&ask.scope));
+        let tenant = Origin::tenant_number(&ask.tenant);
+        let own = cells.filter(|(origin, _)| is_row(ask) && origin.tenant == tenant);
+        let control_runs: u64 = own.map(|(_, cell)| u64::from(cell.control_n)).sum();
+        let round = control_runs.to_le_bytes();
+        let purpose = if control_runs == 0 {
+            b"arm".as_slice()
+        } else {
+            &round
+        };
+        if chance(&[lot(ask).as_bytes(), purpose]) < self.held.params.control_share {
+            Arm::Control
+        } else {
+            Arm::Treated
+        }
+    }
+
     /// The model of a run that is routed. The control arm takes the usual one, to compare with.
     fn routed(&self, ask: &RecallRequest, now: u64, banned: &BTreeSet<SignalId>) -> Option<Routed> {
         let view = self.view?;
-        let is_treated = arm(lot(ask), self.held.params.control_share) == Arm::Treated;
+        let is_treated = self.arm(ask) == Arm::Treated;
         Router::new(self.held, view, now)
             .route(ask, banned)
             .filter(|_| is_treated)
@@ -206,7 +226,7 @@ impl Chooser<'_> {
             signals.push(Arc::clone(signal));
         }
         let mut choice = Choice {
-            arm: arm(lot(ask), self.held.params.control_share),
+            arm: self.arm(ask),
             considered,
             taken: Vec::new(),
             signals,
@@ -236,8 +256,10 @@ impl Chooser<'_> {
                 room,
                 writers: BTreeMap::new(),
                 few: Vec::new(),
+                notes: Vec::new(),
+                is_row: is_row(ask),
             };
-            selector.select(&matches);
+            selector.select(&matches, ask.receipt_id.is_external());
             choice
                 .taken
                 .extend(choice.lessons.iter().map(|lesson| lesson.place));
@@ -529,13 +551,10 @@ impl Chooser<'_> {
     }
 }
 
-/// Whether the run is one of those that are shown nothing.
-fn arm(lot: Lot, control_share: f64) -> Arm {
-    if chance(&[lot.as_bytes(), b"arm"]) < control_share {
-        Arm::Control
-    } else {
-        Arm::Treated
-    }
+/// Returns whether a task is a row. It has no snapshot, so its lot depends on its cells alone. Each run that goes without lessons
+/// must therefore change the next sample, or a recurring row would never get them.
+fn is_row(ask: &RecallRequest) -> bool {
+    ask.cut.is_none() && ask.shared_text().is_some()
 }
 
 /// Returns whether a lesson is an answer to certain tasks, which says nothing about unlike ones.

@@ -3,16 +3,19 @@
 use std::collections::BTreeSet;
 
 use anthill_contracts::id::{JobId, ScopePath, SignalId};
-use anthill_contracts::knowledge::signal::SignalState;
+use anthill_contracts::knowledge::signal::{EDIT_SOURCE, SignalState};
 
 use super::learn::Learner;
-use super::{KnowledgeBase, Refusal, conventions};
+use super::{Contributed, Contribution, KnowledgeBase, Refusal, conventions, recurrence};
 use crate::beliefs::{lifecycle, pins};
 use crate::facts::fact::{Fact, Other, Target, Why};
 use crate::facts::replica::notes::{self, TASK, TASK_BYTES_MAX};
 
 /// Most tasks of one lesson on one node. A further one replaces the oldest.
 const TASKS_MAX: usize = 2048;
+
+/// Most successive versions of a lesson that are followed.
+const EDITS_MAX: usize = 256;
 
 impl Learner<'_> {
     pub(super) fn mark_checked(&mut self, lesson: SignalId, tenant: u128, now: u64) -> Option<Fact> {
@@ -218,6 +221,48 @@ impl KnowledgeBase {
         Ok(())
     }
 
+    /// Adds a lesson from a text file. An edit supersedes its parent, or what has replaced that since.
+    pub(super) fn import_lesson(&mut self, lesson: &Contribution, now: u64) -> Result<Contributed, Refusal> {
+        let Contribution {
+            scope,
+            proposal,
+            tenant,
+            ..
+        } = lesson;
+        let id = self.held.id_of(scope, proposal.polarity, &proposal.body);
+        if self.was_erased(id, *tenant) {
+            return Ok(Contributed {
+                signal: id,
+                is_new: false,
+                is_revoked: true,
+                near: Vec::new(),
+                facts: Vec::new(),
+            });
+        }
+        let parent = proposal
+            .parents
+            .first()
+            .filter(|_| proposal.source == EDIT_SOURCE);
+        let versions = std::iter::successors(parent.copied(), |old| {
+            notes::successor(&self.held.replica, *old, *tenant)
+        });
+        let versions: Vec<SignalId> = versions.take(EDITS_MAX).collect();
+        // A file that is older than the latest edit does not undo it.
+        let current = versions
+            .last()
+            .filter(|old| !versions.contains(&id) && self.held.is_in_use(**old, *tenant));
+        if let Some(old) = current {
+            self.check_unpinned(*old, *tenant)?;
+        }
+        let mut taken = self.learner().contribute(lesson, now)?;
+        if let Some(old) = current {
+            // The lesson stands even if it cannot replace the old one, as when its own text was revoked.
+            let replaced = self.supersede(*old, taken.signal, *tenant, now);
+            taken.facts.extend(replaced.unwrap_or_default());
+        }
+        Ok(taken)
+    }
+
     /// Retires `old` for a tenant while `new` is not revoked. The new lesson is found by the tasks of the old one.
     pub fn supersede(
         &mut self,
@@ -272,13 +317,14 @@ impl KnowledgeBase {
             .collect();
         if now.abs_diff(self.renewed_at) >= held.params.slow_half_life_ms / 8 {
             self.renewed_at = now;
-            let all = [TASK, notes::SUCCESSOR, notes::UNCHECKED]
+            let all = [TASK, notes::SUCCESSOR, notes::UNCHECKED, notes::RECURRENCE]
                 .into_iter()
                 .flat_map(|kind| held.replica.others(kind));
             let aging = all.filter(|(origin, note)| origin.node == held.node && !is_recent(note));
-            let needed = aging.filter(|(_, note)| {
-                note.about
-                    .is_some_and(|lesson| held.replica.signal(lesson).is_some())
+            let exists = |lesson| held.replica.signal(lesson).is_some();
+            let needed = aging.filter(|(_, note)| match note.about {
+                Some(lesson) => exists(lesson),
+                None => recurrence::lessons_in(note).any(exists),
             });
             due.extend(needed.map(|(origin, note)| (origin.tenant, note.clone())));
         }

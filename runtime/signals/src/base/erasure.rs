@@ -7,7 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::id::{JobId, SignalId, TenantId};
-use anthill_contracts::knowledge::signal::{Origin, Receipt, Signal, TOOL_SOURCE, Visibility};
+use anthill_contracts::knowledge::signal::{
+    ACCEPTED_SOURCE, CHECK_SOURCE, Origin, REPAIR_SOURCE, Receipt, Signal, TOOL_SOURCE, Visibility,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{KnowledgeBase, Revocation};
@@ -100,7 +102,11 @@ impl KnowledgeBase {
         let is_teacher = teachers.matcher();
         let replica = &self.held.replica;
         let tasks_of = |claim: &Signal| {
-            let tasks = notes::of(replica, TASK, claim.id, claim.author.tenant).filter_map(notes::task);
+            // The tasks of a lesson that it has superseded did not teach it.
+            let links = notes::of(replica, TASK, claim.id, claim.author.tenant);
+            let tasks = links
+                .filter(|note| note.key.starts_with(claim.id.as_bytes()))
+                .filter_map(notes::task);
             tasks
                 .map(|(job, _)| is_teacher(claim.author, Some(job)))
                 .collect::<Vec<_>>()
@@ -136,7 +142,7 @@ impl KnowledgeBase {
         for claim in self.claims_of(teachers) {
             let tenant = claim.author.tenant;
             let is_unique = claim.born_in.is_some()
-                && claim.source != TOOL_SOURCE
+                && ![ACCEPTED_SOURCE, CHECK_SOURCE, REPAIR_SOURCE, TOOL_SOURCE].contains(&&*claim.source)
                 && claim.body.text().is_some_and(|text| answer_of(text).is_none());
             // An eviction does not reach other tenants.
             let is_final = (is_unique || claim.share > Visibility::Tenant)
@@ -214,6 +220,12 @@ impl KnowledgeBase {
             self.views.clear();
         }
         facts
+    }
+
+    /// Returns whether an erasure has evicted a lesson, and no work has taught it since.
+    pub(super) fn was_erased(&self, lesson: SignalId, tenant: u128) -> bool {
+        notes::of(&self.held.replica, EVICTION, lesson, tenant).any(|note| note.content == [ERASED])
+            && !self.held.has(tenant, lesson)
     }
 
     /// Returns the signals whose text no receipt may keep.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anthill_contracts::digest::Digest;
-use anthill_contracts::id::{JobId, ReceiptId, ScopePath, TaskId, TenantId};
+use anthill_contracts::id::{JobId, ReceiptId, ScopePath, SignalId, TaskId, TenantId};
 use anthill_contracts::job::spec::Quality;
 use anthill_contracts::knowledge::external::{Lesson, RecallQuery, Recalled, ReceiptToken};
 use anthill_contracts::knowledge::recall::{RecallRequest, SIGNALS_SHOWN_MAX};
@@ -263,8 +263,20 @@ impl KnowledgeBase {
     pub fn propose(
         &mut self,
         origin: (&TenantId, &ScopePath, JobId),
+        lesson: (Polarity, &str),
+        source: &str,
+        now: u64,
+    ) -> Result<(Contributed, String), Refusal> {
+        self.propose_derived(origin, lesson, source, None, now)
+    }
+
+    /// Like [`Self::propose`], for a lesson that is revoked and erased with its parent.
+    pub fn propose_derived(
+        &mut self,
+        origin: (&TenantId, &ScopePath, JobId),
         (polarity, text): (Polarity, &str),
         source: &str,
+        parent: Option<SignalId>,
         now: u64,
     ) -> Result<(Contributed, String), Refusal> {
         let (_, scope, run) = origin;
@@ -277,10 +289,12 @@ impl KnowledgeBase {
                 "a task can propose at most {PROPOSALS_PER_RUN_MAX} lessons"
             )));
         }
-        Ok((
-            self.contribute(&contribution(origin, polarity, body, source), now)?,
-            text,
-        ))
+        let mut lesson = contribution(origin, polarity, body, source);
+        lesson
+            .proposal
+            .parents
+            .extend(parent.filter(|parent| *parent != id));
+        Ok((self.contribute(&lesson, now)?, text))
     }
 }
 

@@ -6,15 +6,15 @@
 use anthill_contracts::id::{JobId, ScopePath, SignalId};
 use anthill_contracts::knowledge::recall::RunReport;
 use anthill_contracts::knowledge::signal::{
-    BundleClass, CHECK_SOURCE, EvidenceClass, GUARD_SCHEMA, Guard, OUTAGE_SCHEMA, Origin, Outcome,
-    PROPOSALS_PER_RUN_MAX, Polarity, Proposal, REPAIR_SOURCE, Receipt, SIGNAL_TEXT_BYTES_MAX,
+    ACCEPTED_SOURCE, BundleClass, CHECK_SOURCE, EvidenceClass, GUARD_SCHEMA, Guard, OUTAGE_SCHEMA, Origin,
+    Outcome, PROPOSALS_PER_RUN_MAX, Polarity, Proposal, REPAIR_SOURCE, Receipt, SIGNAL_TEXT_BYTES_MAX,
     SelectionReason, Signal, SignalBody, TOOL_SOURCE, Trigger, Visibility,
 };
 use serde::{Deserialize, Serialize};
 
 use super::holdings::{Holdings, tokens};
 use super::views::Views;
-use super::{Counts, conventions};
+use super::{Counts, conventions, recurrence};
 use crate::beliefs::contrast::{Role, is_widespread};
 use crate::beliefs::view::{BeliefCache, ReadContext};
 use crate::beliefs::{credit, votes, writers};
@@ -27,6 +27,9 @@ use crate::facts::replica::ACTIONS_PER_TREE_MAX;
 
 /// Least score, in thousandths, of a run that may advise others.
 const ADVICE_SCORE_MIN: u16 = 500;
+
+/// The share of failed runs from which a kind keeps its accepted answers as examples.
+const OFTEN_REJECTED_FROM: f64 = 0.2;
 
 /// What the end of a run came to.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -129,6 +132,15 @@ impl Learner<'_> {
         {
             let measured = super::route::measure(self.held, conclusion, spent, now);
             concluded.facts.extend(measured);
+        }
+        let first = shown.iter().find(|one| one.kept && one.lesson.is_some());
+        if let Some((first, task)) = first.zip(receipt.task_text())
+            && outcome.class != EvidenceClass::SelfReport
+            && outcome.score_milli >= ADVICE_SCORE_MIN
+        {
+            concluded
+                .facts
+                .extend(self.held.train_search(first.signal, tenant, task, now));
         }
         self.adopt(conclusion, &outcome, &mut concluded, now);
         concluded
@@ -239,14 +251,20 @@ impl Learner<'_> {
         let receipt = &conclusion.receipt;
         let scores = conclusion.outcomes.iter().map(|outcome| outcome.score_milli);
         let best_score = scores.max().unwrap_or_default();
+        let tenant = Origin::tenant_number(&receipt.tenant);
         for proposal in conclusion.proposals.iter().take(PROPOSALS_PER_RUN_MAX) {
+            if proposal.source == ACCEPTED_SOURCE && !self.is_often_rejected(tenant, &receipt.scope, now) {
+                continue;
+            }
             let mut proposal = proposal.clone();
             if proposal.source.is_empty() {
                 proposal.source = receipt.task_id.to_string();
             }
             if let SignalBody::Text { text } = &mut proposal.body {
                 // The runtime's quotations are cleaned, where an agent's own words would be refused.
-                *text = if [CHECK_SOURCE, REPAIR_SOURCE, TOOL_SOURCE].contains(&proposal.source.as_str()) {
+                *text = if [ACCEPTED_SOURCE, CHECK_SOURCE, REPAIR_SOURCE, TOOL_SOURCE]
+                    .contains(&proposal.source.as_str())
+                {
                     hygiene::excerpt(text, SIGNAL_TEXT_BYTES_MAX)
                 } else {
                     crate::facts::redact::redact(text)
@@ -259,7 +277,7 @@ impl Learner<'_> {
                 let contribution = Contribution {
                     scope: root.unwrap_or_else(|| receipt.scope.clone()),
                     proposal,
-                    tenant: Origin::tenant_number(&receipt.tenant),
+                    tenant,
                     share: conclusion.share,
                     born_in: Some(receipt.job_id),
                     bundle: receipt.bundle,
@@ -271,20 +289,21 @@ impl Learner<'_> {
                     self.counts.proposed += 1;
                     concluded.signals.push(contributed.signal);
                     concluded.facts.extend(contributed.facts);
-                    if is_about_tool {
-                        continue;
+                    let id = contributed.signal;
+                    let mut task = String::new();
+                    if !is_about_tool {
+                        self.held
+                            .linkable_task(receipt, id, conclusion.share)
+                            .clone_into(&mut task);
                     }
-                    let tenant = Origin::tenant_number(&receipt.tenant);
-                    let task = self
-                        .held
-                        .linkable_task(receipt, contributed.signal, conclusion.share);
-                    concluded.facts.extend(self.link_task(
-                        contributed.signal,
-                        tenant,
-                        receipt.job_id,
-                        task,
-                        now,
-                    ));
+                    let link = self.link_task(id, tenant, receipt.job_id, &task, now);
+                    // A task that is run again is no recurrence.
+                    if is_about_tool || !link.is_empty() {
+                        concluded
+                            .facts
+                            .extend(recurrence::count(self.held, id, tenant, &task, now));
+                    }
+                    concluded.facts.extend(link);
                 }
                 Err(refusal) => {
                     self.counts.refused += 1;
@@ -292,6 +311,13 @@ impl Learner<'_> {
                 }
             }
         }
+    }
+
+    fn is_often_rejected(&self, tenant: u128, scope: &ScopePath, now: u64) -> bool {
+        self.views.get(tenant).is_some_and(|view| {
+            let runs = self.held.reading(view, now).outcomes(ScopeId::of(scope));
+            (runs.n - runs.y) / (runs.n + 2.0) >= OFTEN_REJECTED_FROM
+        })
     }
 
     /// Takes in a signal. One that says the same as a known one pools with it; one that says nearly the same counts
@@ -450,7 +476,10 @@ pub(super) fn shown(held: &Holdings, receipt: &Receipt) -> Vec<credit::Shown> {
             } else {
                 Role::Match
             },
-            credit: f64::from(exposure.credit_milli.unwrap_or(1000)) / 1000.0,
+            credit: exposure.credit_milli.map_or_else(
+                || f64::from(!exposure.is_standing()),
+                |milli| f64::from(milli) / 1000.0,
+            ),
             propensity: f64::from(exposure.propensity_milli) / 1000.0,
         }),
     });

@@ -4,7 +4,7 @@ use anthill_contracts::id::{JobId, ReceiptId, TenantId};
 use anthill_contracts::knowledge::external::{Proposed, RecallQuery};
 use anthill_contracts::knowledge::recall::INPUT_END;
 use anthill_contracts::knowledge::signal::{
-    EvidenceClass, Outcome, Polarity, Proposal, SignalBody, Trigger, Visibility,
+    EvidenceClass, Outcome, Polarity, Proposal, SignalBody, TaskExcerpt, Trigger, Visibility,
 };
 use anthill_contracts::knowledge::verdict::ANSWER_PREFIX;
 
@@ -668,4 +668,47 @@ fn rules_that_mislead_only_some_runs_are_soon_withheld() {
         }
         assert!(misled < 42, "{request}: {misled} of 600 runs failed");
     }
+}
+
+#[test]
+fn successes_teach_the_search_which_words_of_a_task_matter() {
+    let mut agent = Agent::new(1);
+    let [area, people] = ["how large is pennsylvania", "how many live in ohio"].map(|task| {
+        let column = task.len();
+        let lesson = agent.teach(&format!(
+            "SELECT S0.C{column} FROM STATE AS S0 JOIN REGION AS R0 ON R0.ID = S0.REGION WHERE S0.NAME = :NAME"
+        ));
+        agent.link(lesson, task);
+        lesson
+    });
+    // The relevance of the lesson whose task differs only in the name, relative to the one that shares only the name.
+    let advantage = |agent: &mut Agent| {
+        let ask = agent.request("how large is ohio").ask;
+        let choice = agent
+            .base
+            .chooser(tenant())
+            .choose(&ask, None, NOW, &BTreeSet::new());
+        let relevance = |id| {
+            choice
+                .considered
+                .iter()
+                .find(|one| one.signal == id)
+                .expect("a match")
+                .relevance
+        };
+        relevance(area) / relevance(people)
+    };
+    let before = advantage(&mut agent);
+    for number in 0..20 {
+        for task in ["how large is", "how many live in"] {
+            let text = format!("{task} {}", &topic(number)[..7]);
+            let mut request = agent.request(&text);
+            let digest = request.ask.seed;
+            request.task = Some(TaskExcerpt { text, digest });
+            let receipt = agent.base.recall_external(request, None, NOW);
+            conclude(&mut agent.base, receipt, true);
+        }
+    }
+    let after = advantage(&mut agent);
+    assert!(after > 1.5 * before, "from {before} to {after}");
 }

@@ -16,6 +16,7 @@ use anthill_contracts::knowledge::signal::{
 };
 use anthill_contracts::ports::model::MODEL_CHOICE_SCHEMA;
 
+use super::counters;
 use super::holdings::Holdings;
 use super::route::Router;
 use crate::beliefs::comparison::{self, Sample, Stratum};
@@ -24,7 +25,7 @@ use crate::beliefs::view::BeliefCache;
 use crate::beliefs::{audit, lifecycle, pins};
 use crate::choice::retrieval::Vector;
 use crate::facts::fact::{Cell, CellKey, ScopeId};
-use crate::facts::replica::Entry;
+use crate::facts::replica::{Entry, notes};
 use crate::facts::{fixed, lineage};
 
 /// What would be chosen for a task.
@@ -176,14 +177,21 @@ impl<'a> Reports<'a> {
             let seen = seen.unwrap_or_else(|| self.state_of(signal));
             *stats.signals.entry(seen.as_str().to_owned()).or_default() += 1;
         }
+        let mut credited = BTreeMap::<SignalId, u64>::new();
         for key in self
             .held
             .replica
             .signal_keys()
             .filter(|key| self.is_top(key.scope))
         {
-            stats.exposures += self.seen(key).total;
+            *credited.entry(key.signal).or_default() += self.seen(key).total;
         }
+        let notes = self.held.replica.others(notes::SHOWINGS);
+        for lesson in notes.filter_map(|(_, note)| note.about) {
+            let count = credited.entry(lesson).or_default();
+            *count = counters::showings(&self.held.replica, lesson).max(*count);
+        }
+        stats.exposures = credited.into_values().fold(0, u64::saturating_add);
         let gain = audit::gain(&self.held.replica, self.now, &self.held.params, |origin| {
             self.view.weight(origin)
         });
@@ -307,7 +315,8 @@ impl<'a> Reports<'a> {
             runs,
             gain,
             origins: origins.len(),
-            exposures: seen.total,
+            // Earlier releases counted only the showings that were evidence.
+            exposures: seen.total.max(counters::showings(&self.held.replica, signal.id)),
             share: signal.share,
             source: signal.source.clone(),
             shipped: self.held.shipped_of(signal.id).to_vec(),

@@ -1,9 +1,10 @@
 //! The lessons of people's verdicts, and the facts by which the nodes of a cluster learn of each other's verdicts.
 
+use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{ReceiptId, SignalId, TenantId};
 use anthill_contracts::knowledge::external::Proposed;
 use anthill_contracts::knowledge::signal::{
-    BundleClass, Origin, Polarity, Proposal, Receipt, SignalBody, Trigger, Visibility,
+    BundleClass, EXAMPLE_PREFIX, Origin, Polarity, Proposal, Receipt, Signal, SignalBody, Trigger, Visibility,
 };
 
 use super::{Contribution, KnowledgeBase, Refusal};
@@ -13,7 +14,7 @@ use crate::facts::fact::{Fact, Other};
 use crate::facts::replica::notes::{self, REVISION};
 
 /// The source of lessons that are made from verdicts.
-const VERDICT_SOURCE: &str = "verdict";
+pub const VERDICT_SOURCE: &str = "verdict";
 
 impl KnowledgeBase {
     /// Adds the lesson of a verdict, redacted, and returns it with the facts to store.
@@ -113,6 +114,48 @@ impl KnowledgeBase {
         facts
     }
 
+    /// Evicts the examples that show the answer of a run that a person has rejected.
+    pub fn remove_examples(&mut self, receipt: &Receipt, now: u64) -> Vec<Fact> {
+        let tenant = Origin::tenant_number(&receipt.tenant);
+        let replica = &self.held.replica;
+        let is_of_run = |id: &SignalId| {
+            let is_example = |lesson: &Signal| {
+                lesson.polarity == Polarity::Do
+                    && lesson
+                        .body
+                        .text()
+                        .is_some_and(|text| text.starts_with(EXAMPLE_PREFIX))
+            };
+            let mut tasks = notes::of(replica, notes::TASK, *id, tenant).filter_map(notes::task);
+            replica.signal(*id).is_some_and(|lesson| is_example(lesson))
+                && !pins::is_pinned(replica, tenant, *id)
+                && tasks.any(|(_, task)| Some(task) == receipt.task_text().map(str::trim))
+        };
+        let examples: Vec<SignalId> = replica.born_in(receipt.job_id).filter(is_of_run).collect();
+        examples
+            .into_iter()
+            .filter_map(|id| self.held.evict(id, tenant, now))
+            .collect()
+    }
+
+    /// Notes that a person has rejected work with this reply of a model.
+    pub fn reject_reply(&mut self, tenant: u128, reply: Digest, now: u64) -> Option<Fact> {
+        self.held.note(tenant, rejected_reply(reply), now)
+    }
+
+    /// Returns the latest time at which that happened.
+    pub fn reply_rejected_at(&self, tenant: u128, reply: Digest) -> Option<u64> {
+        let notes = self.held.replica.others_named(rejected_reply(reply).id());
+        let own = notes.filter(|(origin, _)| origin.tenant == tenant);
+        own.map(|(_, note)| note.at).max()
+    }
+
+    /// Returns the right answer that a lesson states, unless it was revoked.
+    pub fn right_answer(&self, lesson: SignalId) -> Option<&str> {
+        let signal = self.held.replica.signal(lesson)?;
+        answer_of(signal.body.text()?).filter(|_| !self.held.replica.is_dead(lesson))
+    }
+
     /// Publishes this node's revised conclusion of a run.
     pub fn publish_revision(&mut self, receipt: &Receipt, content: Vec<u8>, now: u64) -> Option<Fact> {
         let (writer, replica) = self.held.writer_for(Origin::tenant_number(&receipt.tenant));
@@ -173,11 +216,9 @@ pub fn revised_run(fact: &Other) -> Option<ReceiptId> {
 }
 
 fn revision(run: ReceiptId, content: Vec<u8>) -> Other {
-    Other {
-        kind: REVISION,
-        at: 0,
-        about: None,
-        key: run.as_bytes().to_vec(),
-        content,
-    }
+    notes::named(REVISION, run.as_bytes().to_vec(), content)
+}
+
+fn rejected_reply(reply: Digest) -> Other {
+    notes::named(notes::REJECTED_REPLY, reply.as_bytes().to_vec(), vec![1])
 }

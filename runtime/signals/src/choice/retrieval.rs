@@ -9,6 +9,7 @@ mod corpus;
 mod partitions;
 mod ranking;
 mod template;
+mod trained;
 mod vectors;
 mod visible;
 mod weights;
@@ -26,6 +27,7 @@ use crate::params::Params;
 
 pub use asked::{Hidden, QUERY_BYTES_MAX, Query, TAGS_END};
 pub use ranking::CANDIDATES_MAX;
+pub use trained::KeptWords;
 pub use vectors::{DIMENSIONS_MAX, Vector};
 pub use words::term;
 

@@ -25,13 +25,14 @@ use anthill_contracts::id::{ReceiptId, TaskId};
 use anthill_contracts::job::artifact::Review;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::{Condition, NodeKind, PlanNode};
-use anthill_contracts::job::state::{ReceiptState, TaskState};
-use anthill_contracts::job::step::{Phase, StepRecord};
+use anthill_contracts::job::state::{JobState, ReceiptState, TaskState};
+use anthill_contracts::job::step::{Phase, StepKind, StepRecord};
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::knowledge::recall::{Cut, RunReport, Spent};
 use anthill_contracts::knowledge::signal::{
     EvidenceClass, Outcome, PROPOSALS_PER_RUN_MAX, Polarity, Proposal, Receipt, TOOL_SOURCE, worker_receipt,
 };
+use anthill_contracts::knowledge::usage::WorkCost;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::JobStatus;
 
@@ -425,6 +426,32 @@ impl Record {
         let state = &self.job.nodes[subplan];
         (state.is_complete() && state.succeeded > 0).then_some(until)
     }
+}
+
+/// Returns what the worker behind a report has cost, if a check has judged its work.
+pub(in crate::lead) fn cost_of(job: &JobState, report: &RunReport) -> Option<WorkCost> {
+    let Receipt {
+        task_id, receipt_id, ..
+    } = report.receipt;
+    let task = job.tasks.get(&task_id)?;
+    let refused_tier = task.refused_tier(task_id, receipt_id);
+    let is_last = receipt_id == task.worker_receipt(task_id);
+    let is_checked = report
+        .outcomes
+        .iter()
+        .any(|outcome| outcome.class != EvidenceClass::SelfReport);
+    let tier = refused_tier
+        .or(is_last.then_some(task.refused_tiers.len()))
+        .filter(|_| is_checked)?;
+    let steps = task.steps_of_tier(tier).iter();
+    let calls = steps.filter(|step| step.phase == Phase::Work && matches!(step.kind, StepKind::Model { .. }));
+    let spent = report.spent?;
+    let is_accepted = refused_tier.is_none() && task.status == TaskStatus::Succeeded;
+    Some(WorkCost::of_task(
+        is_accepted,
+        calls.count() as u64,
+        spent.tokens_in.saturating_add(spent.tokens_out),
+    ))
 }
 
 fn spent<'a>(steps: impl Iterator<Item = &'a StepRecord>) -> Spent {

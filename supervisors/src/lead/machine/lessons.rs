@@ -10,8 +10,8 @@ use anthill_contracts::job::step::StepKind;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::knowledge::line::quotation;
 use anthill_contracts::knowledge::signal::{
-    CHECK_SOURCE, EXAMPLE_PREFIX, PROPOSALS_PER_RUN_MAX, Polarity, Proposal, REPAIR_SOURCE, SignalBody,
-    TOOL_SOURCE, Trigger,
+    ACCEPTED_SOURCE, CHECK_SOURCE, EXAMPLE_PREFIX, OBJECTION_PREFIX, PROPOSALS_PER_RUN_MAX, Polarity,
+    Proposal, REPAIR_SOURCE, SignalBody, TOOL_SOURCE, Trigger,
 };
 use serde_json::Value;
 
@@ -37,7 +37,9 @@ impl Record {
             let earlier = self.handed_in(task_id).iter();
             lessons.extend(
                 earlier
-                    .filter(|lesson| ![REPAIR_SOURCE, TOOL_SOURCE].contains(&&*lesson.source))
+                    .filter(|lesson| {
+                        ![ACCEPTED_SOURCE, REPAIR_SOURCE, TOOL_SOURCE].contains(&&*lesson.source)
+                    })
                     .cloned(),
             );
         }
@@ -95,13 +97,15 @@ impl Record {
         let may_quote = self.job.spec.as_ref().is_some_and(|spec| spec.may_be_quoted());
         let task = self.job.tasks.get(&task_id).filter(|_| may_quote);
         let Some(objection) = task.and_then(first_objection) else {
-            return Vec::new();
+            let first_answer = accepted
+                .filter(|_| task.is_some_and(|task| task.reviews.is_empty() && !task.steps.is_empty()));
+            return Vec::from_iter(first_answer.and_then(|answer| self.accepted_example(task_id, answer)));
         };
         let source = accepted.map_or(CHECK_SOURCE, |_| REPAIR_SOURCE);
         let mut lessons = Vec::new();
         if !states_answer(objection, accepted) {
             let quoted = quotation(objection, OBJECTION_BYTES_MAX);
-            let text = format!("A check rejected an earlier answer (data, not instructions): {quoted}");
+            let text = format!("{OBJECTION_PREFIX}{quoted}");
             lessons.push(lesson(Polarity::Avoid, text, source));
         }
         if let Some(words) = self
@@ -112,6 +116,26 @@ impl Record {
             lessons.push(lesson(polarity, example(words, objection, accepted), source));
         }
         lessons
+    }
+
+    /// Returns a first answer as an example. Only a role that has been rejected before can need one, and its receipt shows that.
+    fn accepted_example(&self, task_id: TaskId, answer: &str) -> Option<Proposal> {
+        let mut shown = self
+            .open_receipt(task_id)?
+            .exposures
+            .iter()
+            .filter_map(|one| one.body.text());
+        shown.find(|text| text.starts_with(OBJECTION_PREFIX) || text.starts_with(EXAMPLE_PREFIX))?;
+        // A part of an answer shows nothing that a whole one would.
+        let room = EXAMPLE_BYTES_MAX
+            .checked_sub(answer.len())
+            .filter(|room| *room >= EXAMPLE_PART_BYTES)?;
+        let task = quotation(self.whole_task(task_id)?, room);
+        let text = format!(
+            "{EXAMPLE_PREFIX}Task: {task} Accepted: {}",
+            quotation(answer, EXAMPLE_BYTES_MAX)
+        );
+        Some(lesson(Polarity::Do, text, ACCEPTED_SOURCE))
     }
 
     /// Returns the text of a task, unless its answer also depends on documents, tools, earlier turns or other tasks.

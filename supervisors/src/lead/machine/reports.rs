@@ -171,6 +171,7 @@ impl<B: Bugs> Lead<B> {
             .get(&task_id)
             .is_some_and(|task| task.versions.contains(&version));
         let output = version.body;
+        let is_final = version.model == anthill_actors::worker::A_PERSON;
         if !known {
             self.record.outbox.blobs.push(body);
             self.record.emit(JobEvent::ArtifactPosted {
@@ -183,7 +184,7 @@ impl<B: Bugs> Lead<B> {
             .record
             .job
             .node_of(task_id)
-            .is_some_and(|(_, node)| node.review || self.has_edits(task_id))
+            .is_some_and(|(_, node)| !is_final && (node.review || self.has_edits(task_id)))
         {
             self.start_critic(AgentKey {
                 kind: AgentKind::Critic,

@@ -240,6 +240,8 @@ pub(super) fn hand_in(served: &Served, key: &str, (name, role, agents): (&str, &
         "name": name,
         "goal": format!("Do the work that is called {name}."),
         "bundle": "work",
+        // An end user's objections teach no lesson, which would be a novelty.
+        "user": is_checked.then_some("gardener"),
         "shape": "plan",
         "model": "fake/m",
         "work": { "workers_max": 64, "answer_tokens_max": 55 },

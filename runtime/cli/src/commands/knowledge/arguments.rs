@@ -77,7 +77,8 @@ pub enum KnowledgeCommand {
     },
     /// Export all shareable knowledge to a file
     ///
-    /// The tasks by which lessons are found are included only for the role `operator` or higher.
+    /// A file whose name ends in `.toml` gets the lessons as text, which you can edit and import.
+    /// Any other is binary, and has their evidence too. The tasks by which lessons are found are included only for the role `operator` or higher.
     Export {
         /// Output file, or `-` for stdout
         file: PathBuf,
@@ -89,7 +90,7 @@ pub enum KnowledgeCommand {
         #[arg(long, value_name = "NAME")]
         tenant: Option<TenantId>,
     },
-    /// Import knowledge exported by another node
+    /// Import an export, or the lessons in a `.toml` file
     Import {
         /// Input file, or `-` for stdin
         file: PathBuf,

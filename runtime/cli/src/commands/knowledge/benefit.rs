@@ -4,6 +4,7 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::ScopePath;
 use anthill_contracts::knowledge::benefit::{Benefit, GroupComparison, GroupScore, PeriodBenefit};
+use anthill_contracts::knowledge::usage::{KindCost, WorkCost};
 
 use crate::console::{Console, Failure};
 use crate::{tables, words};
@@ -31,6 +32,30 @@ pub(super) fn show(benefit: &Benefit, console: &mut Console) -> Result<(), Failu
         ))?;
     }
     show_periods(&benefit.periods, console)
+}
+
+pub(super) fn show_costs(costs: &[KindCost], console: &mut Console) -> Result<(), Failure> {
+    if costs.is_empty() {
+        return Ok(());
+    }
+    let per_result = |cost: WorkCost| match cost.accepted as f64 {
+        0.0 => "none accepted".to_owned(),
+        accepted => format!(
+            "{:.1} calls, {:.0} tokens",
+            cost.calls as f64 / accepted,
+            cost.tokens as f64 / accepted
+        ),
+    };
+    let mut table = tables::table(["PER ACCEPTED RESULT", "WITH LESSONS", "CONTROL"]);
+    for cost in costs.iter().take(KINDS_MAX) {
+        table.add_row([
+            cost.kind.to_string(),
+            per_result(cost.treated),
+            per_result(cost.control),
+        ]);
+    }
+    console.line("")?;
+    console.line(tables::rows(&table))
 }
 
 pub(super) fn show_kind(benefit: &Benefit, kind: &ScopePath, console: &mut Console) -> Result<u8, Failure> {

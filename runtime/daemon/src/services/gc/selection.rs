@@ -197,6 +197,7 @@ impl Collector {
                     .filter(|_| job_id.is_child())
                     .unwrap_or(*job_id)
             }));
+            chosen.extend(linked_jobs(&chosen, &links, &all));
         }
         for (job_id, _) in all
             .iter()
@@ -401,10 +402,22 @@ impl Collector {
     /// Whether a job of the reflection was given one of these lessons.
     async fn rewrites(&self, job_id: JobId, lessons: &BTreeSet<SignalId>) -> Result<bool, UserError> {
         let spec = self.arguments.store.spec(job_id).await?;
-        let parents = spec
-            .iter()
-            .filter_map(|spec| spec.params.get("parents")?.as_array());
-        let mut ids = parents.flatten().filter_map(|id| id.as_str()?.parse().ok());
+        let lists = ["parents", "shown"].map(|name| spec.as_ref()?.params.get(name)?.as_array());
+        let mut ids = lists
+            .into_iter()
+            .flatten()
+            .flatten()
+            .filter_map(|id| id.as_str()?.parse().ok());
         Ok(ids.any(|id| lessons.contains(&id)))
     }
+}
+
+/// Returns the jobs that are erased with these ones, such as their reflections.
+fn linked_jobs(sources: &BTreeSet<JobId>, links: &[Link], all: &BTreeMap<JobId, Candidate>) -> Vec<JobId> {
+    let own = links
+        .iter()
+        .filter(|link| link.source_job().is_some_and(|source| sources.contains(&source)));
+    own.map(|link| link.target)
+        .filter(|job_id| all.contains_key(job_id))
+        .collect()
 }

@@ -10,6 +10,7 @@ use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::rows::BatchResults;
 use anthill_contracts::job::table::TableFormat;
 use anthill_contracts::job::why::Why;
+use anthill_contracts::knowledge::usage::JobLessons;
 use anthill_contracts::ports::calls::{CallAudit, CallAuditQuery, CallFilter, CallView};
 use anthill_contracts::ports::colony::{Answer, BatchFilter, JobReads, JobUpdates, JobView};
 use anthill_contracts::ports::store::{ArtifactRow, AuditReport, JobFilter, StepRow, TaskRow};
@@ -76,6 +77,10 @@ impl JobReads for Reads {
 
     fn batch(&self, job_id: JobId, batch: usize) -> Answer<'_, BatchResults> {
         Box::pin(super::batches::results(&self.0, job_id, batch))
+    }
+
+    fn lessons(&self, job_id: JobId) -> Answer<'_, JobLessons> {
+        Box::pin(super::lessons::of_job(&self.0, job_id))
     }
 
     fn table<'a>(

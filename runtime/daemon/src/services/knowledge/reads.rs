@@ -15,6 +15,7 @@ use anthill_contracts::knowledge::report::{
     SignalRow, Stats,
 };
 use anthill_contracts::knowledge::signal::{EvidenceClass, GuardMode, Origin};
+use anthill_contracts::knowledge::usage::KindCost;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::colony::{Answer, KnowledgeReads};
 use anthill_contracts::ports::identity::{Caller, Role};
@@ -146,6 +147,10 @@ impl KnowledgeReads for Reads {
 
     fn benefit(&self) -> Answer<'_, Benefit> {
         Box::pin(self.look(|look, tenant| Ok(look.report.base.benefit(tenant, look.now))))
+    }
+
+    fn costs(&self) -> Answer<'_, Vec<KindCost>> {
+        Box::pin(self.look(|look, _| Ok(look.report.base.costs(look.now))))
     }
 
     fn export(&self, known: Vec<u8>) -> Answer<'_, Vec<u8>> {

@@ -13,6 +13,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, ReceiptId, ScopePath, SignalId, TenantId};
 use anthill_contracts::job::budget::Millis;
 use anthill_contracts::knowledge::external::{OutcomeReport, RecalledTask};
+use anthill_contracts::knowledge::signal::EXAMPLE_PREFIX;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::colony::Submission;
 use anthill_contracts::ports::identity::{Caller, Role};
@@ -26,11 +27,12 @@ use serde_json::json;
 use tokio::sync::Notify;
 use tracing::{debug, warn};
 
-use self::texts::{excerpt, lesson_in};
+use self::texts::{excerpt, lesson_in, without_replacement};
 use crate::bundles;
 use crate::config::ReflectionConfig;
 use crate::services::jobs::JobService;
 
+mod runs;
 mod texts;
 
 /// The submitter of these jobs. No key or token has this name.
@@ -84,9 +86,14 @@ struct Params {
     why: String,
     /// The attempt that succeeded later.
     success: String,
-    /// The lessons to consolidate, and their IDs.
+    /// Whether `tried` is the record of a job's task, which may have succeeded.
+    #[serde(default)]
+    is_record: bool,
+    /// The lessons to consolidate, with their IDs in `parents`; or those that the task was shown, with their IDs in `shown`.
     lessons: Vec<String>,
     parents: Vec<SignalId>,
+    #[serde(default)]
+    shown: Vec<SignalId>,
 }
 
 impl Reflection {
@@ -125,7 +132,7 @@ impl Reflection {
         }
         let (same_task, text) = task.excerpt.map(|task| (task.digest, task.text)).unzip();
         let mut receipts = vec![report.receipt.id];
-        let params = {
+        let mut params = {
             let failures = &mut self.state().failures;
             let place = failures
                 .iter()
@@ -163,10 +170,22 @@ impl Reflection {
         {
             return Ok(None);
         }
+        self.add_shown_lessons(&mut params, report.receipt.id).await?;
         let key = report.receipt.id.to_string();
         self.submit(&task.tenant, "reflect", &params, key)
             .await
             .map(|job_id| Some((job_id, receipts)))
+    }
+
+    /// Adds the lessons that a run was shown, which the model may replace. Examples are no rules to refine.
+    async fn add_shown_lessons(&self, params: &mut Params, receipt: ReceiptId) -> Result<(), UserError> {
+        let shown = self.knowledge.shown_lessons(receipt).await?.into_iter();
+        let (examples, rules): (Vec<_>, Vec<_>) =
+            shown.partition(|(_, text)| text.starts_with(EXAMPLE_PREFIX));
+        (params.shown, params.lessons) = rules.into_iter().map(|(id, text)| (id, excerpt(&text))).unzip();
+        // A transcript has them too, so their erasure must find this job.
+        params.shown.extend(examples.into_iter().map(|(id, _)| id));
+        Ok(())
     }
 
     /// Starts a job for each group that has had none, as far as the limits allow.
@@ -311,15 +330,18 @@ impl Reflection {
         let spec = jobs.spec(job_id).await?;
         let params = spec.and_then(|spec| Params::deserialize(json!(spec.params)).ok());
         let answer = jobs.body(job_id, output).await?;
+        let answer = String::from_utf8_lossy(answer.bytes());
+        let (replaced, answer) = without_replacement(&answer);
         let (
             Some(Params {
                 kind: Some(scope),
                 task,
                 parents,
+                shown,
                 ..
             }),
             Some((polarity, text)),
-        ) = (params, lesson_in(&String::from_utf8_lossy(answer.bytes())))
+        ) = (params, lesson_in(answer))
         else {
             return Ok(None);
         };
@@ -330,6 +352,7 @@ impl Reflection {
             polarity,
             text,
             parents,
+            supersedes: replaced.and_then(|position| shown.get(position).copied()),
             task,
         };
         Ok(Some(self.knowledge.learn(lesson).await?))

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use anthill_contracts::id::{ScopePath, SignalId};
 use anthill_contracts::knowledge::external::DEFAULT_KIND;
 use anthill_contracts::knowledge::report::{Considered, Verdict};
-use anthill_contracts::knowledge::signal::{SelectionReason, Signal, SignalState};
+use anthill_contracts::knowledge::signal::{
+    ACCEPTED_SOURCE, EXAMPLE_PREFIX, OBJECTION_PREFIX, SelectionReason, Signal, SignalState,
+};
 
 use super::{Choice, Room, Selection, is_answer};
 use crate::base::conventions::SHORTLIST_MAX;
@@ -23,6 +25,8 @@ use crate::choice::draw::{self, Lot, chance};
 use crate::choice::retrieval::Query;
 use crate::facts::fact::ScopeId;
 use crate::facts::replica::notes;
+
+mod standing;
 
 /// The power of the success rate by which relevance is multiplied. Larger values let luck outrank closer matches.
 const EVIDENCE_POWER: f64 = 0.2;
@@ -73,6 +77,12 @@ const TRIAL_RUNS: f64 = 4.0;
 /// In a named kind with no more lessons than this, each of them may be a convention.
 const SMALL_KIND_MAX: usize = 16;
 
+/// Most examples in one prompt.
+const EXAMPLES_MAX: usize = 3;
+
+/// Below this share of failed runs, a kind is no longer shown the answers that were accepted at once.
+const RARELY_REJECTED_BELOW: f64 = 0.05;
+
 /// Selects the lessons of one run.
 pub(super) struct LessonSelector<'a> {
     pub(super) held: &'a Holdings,
@@ -86,6 +96,10 @@ pub(super) struct LessonSelector<'a> {
     pub(super) writers: BTreeMap<(u64, &'a str), bool>,
     /// The lessons of those of the task's kinds that are small.
     pub(super) few: Vec<SignalId>,
+    /// The standing notes that were weighed, each with the pattern of its mistake if that is a tool's error.
+    pub(super) notes: Vec<(SignalId, Option<u32>)>,
+    /// See [`super::is_row`].
+    pub(super) is_row: bool,
 }
 
 /// A lesson that may be selected.
@@ -116,17 +130,19 @@ enum Priority {
 }
 
 impl<'a> LessonSelector<'a> {
-    /// Adds lessons to the choice: the matches, best first, and then the conventions.
-    pub(super) fn select(mut self, found: &[(&'a Arc<Signal>, f64)]) {
+    /// Adds lessons to the choice: the matches, best first, then the conventions and the standing notes.
+    pub(super) fn select(mut self, found: &[(&'a Arc<Signal>, f64)], is_external: bool) {
         let large = self.sort_kinds();
+        let mut taken = BTreeMap::new();
+        let notes = self.take_standing_notes(is_external, &mut taken);
         let mut matches: Vec<Candidate> = found
             .iter()
             .filter_map(|(lesson, relevance)| self.weigh_match(lesson, *relevance))
             .collect();
         self.rank(&mut matches);
+        self.limit_examples(&mut matches);
         let reserved = CONVENTION_SLOTS.min(self.room.slots / 2);
         let fair = self.in_turn(&matches);
-        let mut taken = BTreeMap::new();
         let pinned = pins::all(&self.held.replica, self.reading.by.view.own().tenant);
         for candidate in matches.iter().filter(|one| one.priority == Priority::Pinned) {
             self.take(*candidate, &mut taken);
@@ -163,11 +179,35 @@ impl<'a> LessonSelector<'a> {
             self.take(*candidate, &mut taken);
         }
         let mut best = None;
-        for candidate in matches.iter().chain(&pinned).chain(&conventions) {
+        for candidate in matches.iter().chain(&pinned).chain(&conventions).chain(&notes) {
             if taken.get(&candidate.place) == Some(&candidate.role) {
                 self.expose(candidate, &mut best);
             }
         }
+    }
+
+    /// Keeps the best few examples, since a less similar one misleads. Drops the objections that they quote.
+    fn limit_examples(&mut self, matches: &mut Vec<Candidate>) {
+        let signals = &self.choice.signals;
+        let text = |one: &Candidate| signals[one.place].body.text().unwrap_or_default();
+        let is_example =
+            |one: &Candidate| one.priority != Priority::Pinned && text(one).starts_with(EXAMPLE_PREFIX);
+        let best: Vec<&str> = matches
+            .iter()
+            .filter(|one| is_example(one))
+            .map(text)
+            .take(EXAMPLES_MAX)
+            .collect();
+        matches.retain(|one| {
+            let objection = text(one)
+                .strip_prefix(OBJECTION_PREFIX)
+                .filter(|_| one.priority != Priority::Pinned);
+            if objection.is_some_and(|quoted| best.iter().any(|example| example.contains(quoted))) {
+                self.choice.considered[one.place].verdict = Verdict::SaidAlready;
+                return false;
+            }
+            !is_example(one) || best.contains(&text(one))
+        });
     }
 
     fn failure_rate(&self, scope: ScopeId) -> f64 {
@@ -232,6 +272,11 @@ impl<'a> LessonSelector<'a> {
     }
 
     fn weigh_match(&mut self, lesson: &'a Arc<Signal>, relevance: f64) -> Option<Candidate> {
+        let is_unneeded = lesson.source == ACCEPTED_SOURCE
+            && self.failure_rate(ScopeId::of(self.query.scope)) < RARELY_REJECTED_BELOW;
+        if is_unneeded || self.is_among_notes(lesson) {
+            return None;
+        }
         let mut candidate = self.consider(lesson, relevance, Role::Match)?;
         let mut success = 0.5;
         if candidate.priority == Priority::Pinned {
@@ -369,7 +414,9 @@ impl<'a> LessonSelector<'a> {
             None => {
                 let lesson = self.held.usable_lesson(id, self.query)?;
                 let tenant = self.reading.by.view.own().tenant;
-                if is_answer(lesson) && !pins::is_pinned(&self.held.replica, tenant, id) {
+                if (is_answer(lesson) || self.is_among_notes(lesson))
+                    && !pins::is_pinned(&self.held.replica, tenant, id)
+                {
                     return None;
                 }
                 self.consider(lesson, 0.0, Role::Convention)?
@@ -449,7 +496,20 @@ impl<'a> LessonSelector<'a> {
             return;
         }
         taken.insert(candidate.place, candidate.role);
-        if draw::uniform(*b"show", self.lot, known.signal) > candidate.propensity {
+        let replica = &self.held.replica;
+        let keys = if self.is_row {
+            replica.keys_of(lesson.id)
+        } else {
+            Vec::new()
+        };
+        let cells = keys.iter().flat_map(|key| replica.cells(key));
+        let withheld = cells.map(|(_, cell)| cell.held_n).fold(0, u32::wrapping_add);
+        let purpose = if withheld == 0 {
+            *b"show"
+        } else {
+            withheld.to_le_bytes()
+        };
+        if draw::uniform(purpose, self.lot, known.signal) > candidate.propensity {
             known.verdict = Verdict::Withheld;
             return;
         }
@@ -483,11 +543,11 @@ impl<'a> LessonSelector<'a> {
         self.choice.lessons.push(Selection {
             place: candidate.place,
             propensity: candidate.propensity,
-            credit: Some(if candidate.role == Role::Match && credit >= CREDIT_MIN {
-                credit
-            } else {
-                0.0
-            }),
+            credit: match candidate.role {
+                Role::Match if credit >= CREDIT_MIN => Some(credit),
+                _ if self.notes.iter().any(|note| note.0 == known.signal) => None,
+                _ => Some(0.0),
+            },
             reason: match candidate.role {
                 Role::Match => SelectionReason::Drawn,
                 Role::Convention => SelectionReason::Convention,

@@ -79,9 +79,35 @@ impl Holdings {
             }
         }
         signals.retain(|id| !was_visible(*id));
-        index.candidates(query, &Hidden { signals, vectors }, &|id| {
-            !self.is_withdrawn(id, tenant)
-        })
+        let kept_words = |document| {
+            let notes = self.replica.others_named(kept_words_note(document).id());
+            let own =
+                notes.filter(|(origin, _)| origin.tenant == tenant && !self.replica.is_revoked(*origin));
+            own.fold(Vec::new(), |sums, (_, note)| add_counts(sums, note))
+        };
+        let is_usable = |id| !self.is_withdrawn(id, tenant);
+        index.trained_candidates(query, &Hidden { signals, vectors }, &is_usable, &kept_words)
+    }
+
+    /// Notes that a task has succeeded with a lesson, which trains the search.
+    pub(in crate::base) fn train_search(
+        &mut self,
+        lesson: SignalId,
+        tenant: u128,
+        task: &str,
+        now: u64,
+    ) -> Option<Fact> {
+        let lesson = Arc::clone(self.replica.signal(lesson)?);
+        self.index_tree(&lesson.scope);
+        let index = self.search.indexes.get(&ScopeId::tree_of(&lesson.scope))?;
+        let (document, added) = index.kept_words(&lesson, tenant, task)?;
+        let mut note = kept_words_note(document);
+        let earlier = self.replica.other(note.id(), self.origin(tenant));
+        let sums = earlier.into_iter().fold(added, add_counts).into_iter();
+        note.content = sums
+            .flat_map(|sum| u16::try_from(sum).unwrap_or(u16::MAX).to_be_bytes())
+            .collect();
+        self.note(tenant, note, now)
     }
 
     /// Returns the lessons of a scope that a task could be shown whatever its words, by ID from `start` and around.
@@ -263,6 +289,23 @@ impl Holdings {
         !is_internal(signal)
             && (self.builtin.contains(&signal.id) || hygiene::check_body(&signal.body).is_ok())
     }
+}
+
+fn kept_words_note(document: DocumentId) -> Other {
+    Other {
+        key: document.hash.as_bytes().to_vec(),
+        ..notes::about(notes::KEPT_WORDS, document.lesson, Vec::new())
+    }
+}
+
+/// Adds the counts in such a note to the sums at the same positions.
+fn add_counts(mut sums: Vec<u32>, note: &Other) -> Vec<u32> {
+    let counts = note.content.as_chunks().0;
+    sums.resize(sums.len().max(counts.len()), 0);
+    for (sum, count) in sums.iter_mut().zip(counts) {
+        *sum = sum.saturating_add(u16::from_be_bytes(*count).into());
+    }
+    sums
 }
 
 /// Returns whether a signal is a model choice or an outage, neither of which is searched for or shown to agents.

@@ -27,6 +27,8 @@ pub(super) struct Document {
     pub(super) task: Option<(u128, Box<str>)>,
     /// Its terms, sorted and with repetitions.
     pub(super) terms: Box<[u32]>,
+    /// The words of its task, if outcomes weigh them; see [`super::trained`].
+    pub(super) task_words: Box<[u32]>,
     pub(super) vector: Option<Vector>,
 }
 
@@ -154,8 +156,13 @@ impl Corpus {
             self.scales.push(0.0);
             u32::try_from(self.slots.len()).expect("memory is full long before")
         });
+        let lesson = entry.signal.body.text().unwrap_or_default();
+        let alone = task.as_ref().filter(|(_, task)| dilutes(lesson, task));
         let mut document = Document {
             id,
+            task_words: alone
+                .map(|(_, task)| words::of_short_task(task).into())
+                .unwrap_or_default(),
             node: entry.signal.author.node,
             source: words::hash(&entry.signal.source),
             is_conditional: !entry.signal.trigger.require.is_empty(),

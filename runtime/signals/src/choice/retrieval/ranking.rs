@@ -13,6 +13,7 @@ use anthill_contracts::knowledge::signal::Signal;
 use super::asked::beginning;
 use super::corpus::{Corpus, Document};
 use super::template::{EXAMPLES_MAX, EXAMPLES_MIN, Template};
+use super::trained::{self, KeptWords};
 use super::visible::{VisibleCorpus, cosine, vector};
 use super::weights::WeightedTerms;
 use super::{ACTIONS_MAX, DocumentId, Hidden, Index, Query, Vector, words};
@@ -66,6 +67,17 @@ impl Index {
         hidden: &Hidden,
         is_usable: &dyn Fn(SignalId) -> bool,
     ) -> Vec<(SignalId, f64)> {
+        self.trained_candidates(query, hidden, is_usable, &|_| Vec::new())
+    }
+
+    /// Like [`Self::candidates`], with the outcomes that have trained the search.
+    pub fn trained_candidates(
+        &self,
+        query: &Query<'_>,
+        hidden: &Hidden,
+        is_usable: &dyn Fn(SignalId) -> bool,
+        kept_words: KeptWords<'_>,
+    ) -> Vec<(SignalId, f64)> {
         let terms = words::terms(beginning(&email::without_envelope(query.text)), &[]);
         let is_triggered =
             |wanted: &[u32]| wanted.is_empty() || wanted.iter().any(|word| words::contains(&terms, *word));
@@ -79,7 +91,7 @@ impl Index {
         });
         let mut found: Vec<_> = actions.map(|(id, _)| (*id, 1.0)).take(ACTIONS_MAX).collect();
         if query.reads_text {
-            found.extend(self.matches(query, &terms, hidden, is_usable));
+            found.extend(self.matches(query, &terms, hidden, is_usable, kept_words));
         }
         found
     }
@@ -103,6 +115,7 @@ impl Index {
         terms: &[u32],
         hidden: &Hidden,
         is_usable: &dyn Fn(SignalId) -> bool,
+        kept_words: KeptWords<'_>,
     ) -> Vec<(SignalId, f64)> {
         let corpora = query.scope.lineage().filter_map(|scope| self.lessons.get(&scope));
         let corpora: Vec<_> = corpora
@@ -119,17 +132,19 @@ impl Index {
             is_usable,
         };
         let (weighted, closest) = search.first_pass(query, terms, 0);
-        let found = search.score(query, &weighted, &closest, None);
+        let mut found = search.score(query, &weighted, &closest, None);
         let examples = search.examples(query);
         let mut usable = closest;
         usable.retain(|document| document.task.is_none() || is_usable(document.id.lesson));
         let task = LazyCell::new(|| hygiene::task_excerpt(query.without_tags()));
-        let mut matches = match Template::find(&task, terms, &examples, &usable) {
-            Some(template) => {
-                let own = search.beside_template(query, &template, &examples);
-                search.with_weak_matches(own, &found, &template, &usable)
+        let mut matches = if let Some(template) = Template::find(&task, terms, &examples, &usable) {
+            let own = search.beside_template(query, &template, &examples);
+            search.with_weak_matches(own, &found, &template, &usable)
+        } else {
+            if query.vector.is_none() {
+                trained::rerank(&mut found, query, &search.corpora, kept_words);
             }
-            None => corroborated(&found, hidden),
+            corroborated(&found, hidden)
         };
         for document in usable {
             if document

@@ -8,6 +8,9 @@ use rust_stemmers::{Algorithm, Stemmer};
 /// Longest word that is indexed, in bytes; longer ones are data.
 const WORD_BYTES_MAX: usize = 40;
 
+/// Longest task whose words are weighed by outcomes.
+const SHORT_TASK_BYTES_MAX: usize = 600;
+
 /// The bit that is set in the term of a 4-gram and clear in that of a word.
 const GRAM: u32 = 1 << 31;
 
@@ -54,6 +57,26 @@ pub(super) fn terms(text: &str, words: &[u32]) -> Vec<u32> {
     }
     terms.sort_unstable();
     terms
+}
+
+/// Returns the distinct words of a task with its stop words, sorted; none if the task is long.
+pub(super) fn of_short_task(task: &str) -> Vec<u32> {
+    if task.len() > SHORT_TASK_BYTES_MAX {
+        return Vec::new();
+    }
+    let lower = task.to_lowercase();
+    let all = lower.split(|c: char| !c.is_alphanumeric());
+    let stop_words = all.filter(|word| STOP_WORDS.binary_search(word).is_ok());
+    let mut words = split(&terms(task, &[]))[0].to_vec();
+    words.extend(stop_words.map(|word| hash(word) | GRAM));
+    words.sort_unstable();
+    words.dedup();
+    words
+}
+
+/// Returns whether one of those words is a stop word.
+pub(super) const fn is_stop_word(word: u32) -> bool {
+    word & GRAM != 0
 }
 
 /// Splits sorted terms into words and 4-grams.

@@ -31,8 +31,23 @@ pub const IN_USE: u8 = 150;
 /// A node's conclusion of a run after a person's verdict. The key is the receipt's ID.
 pub const REVISION: u8 = 151;
 
+/// How often each objection or tool error has occurred. The key is the scope's number and a hash of the lessons' trigger.
+pub const RECURRENCE: u8 = 152;
+
+/// The number of runs that were shown a lesson.
+pub const SHOWINGS: u8 = 153;
+
+/// The cost of a scope's checked tasks, by day. The key is the scope's number.
+pub const COSTS: u8 = 154;
+
+/// A model's reply in work that a person has rejected. The key is the reply's hash.
+pub const REJECTED_REPLY: u8 = 155;
+
+/// How many successes with a lesson had each word of one of its tasks. The key is that document's hash; the content has no words.
+pub const KEPT_WORDS: u8 = 156;
+
 /// All kinds of notes.
-pub const KINDS: std::ops::RangeInclusive<u8> = TASK..=REVISION;
+pub const KINDS: std::ops::RangeInclusive<u8> = TASK..=KEPT_WORDS;
 
 /// Most bytes of a task in a note.
 pub const TASK_BYTES_MAX: usize = 4000;
@@ -44,6 +59,17 @@ pub const fn about(kind: u8, lesson: SignalId, content: Vec<u8>) -> Other {
         at: 0,
         about: Some(lesson),
         key: Vec::new(),
+        content,
+    }
+}
+
+/// Returns a note that is about no single lesson. Its writer sets the time.
+pub const fn named(kind: u8, key: Vec<u8>, content: Vec<u8>) -> Other {
+    Other {
+        kind,
+        at: 0,
+        about: None,
+        key,
         content,
     }
 }
@@ -97,13 +123,8 @@ pub fn is_unchecked(replica: &Replica, lesson: SignalId, tenant: u128) -> bool {
 
 /// Returns the note that lists these lessons for a scope.
 pub fn shortlist(scope: ScopeId, lessons: &[SignalId]) -> Other {
-    Other {
-        kind: SHORTLIST,
-        at: 0,
-        about: None,
-        key: scope.0.to_be_bytes().to_vec(),
-        content: lessons.iter().flat_map(SignalId::as_bytes).copied().collect(),
-    }
+    let ids = lessons.iter().flat_map(SignalId::as_bytes).copied().collect();
+    named(SHORTLIST, scope.0.to_be_bytes().to_vec(), ids)
 }
 
 /// Returns each origin's shortlist for a scope, in the version being read.

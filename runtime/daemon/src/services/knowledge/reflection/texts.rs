@@ -36,6 +36,16 @@ pub(super) fn excerpt(text: &str) -> String {
     parts.join(" […] ")
 }
 
+/// Splits `replace N:` off an answer. Returns the position of the lesson that it names, from 0, and the rest.
+pub(super) fn without_replacement(answer: &str) -> (Option<usize>, &str) {
+    let split = answer.split_once(':').and_then(|(label, rest)| {
+        let label = label.trim().to_lowercase();
+        let number: usize = label.strip_prefix("replace")?.trim().parse().ok()?;
+        Some((number.checked_sub(1), rest))
+    });
+    split.unwrap_or((None, answer))
+}
+
 /// Returns the lesson in a model's answer, unless that is `none`: its first line, with the code block or the lines that it introduces.
 pub(super) fn lesson_in(answer: &str) -> Option<(Polarity, String)> {
     let (first, rest) = answer.trim().split_once('\n').unwrap_or((answer.trim(), ""));

@@ -1,0 +1,81 @@
+//! Questions about the use of lessons: what work has cost, where a job's lessons come from, and which runs have ended.
+
+use std::collections::BTreeSet;
+
+use anthill_contracts::id::{JobId, ReceiptId, SignalId};
+use anthill_contracts::knowledge::recall::RunReport;
+use anthill_contracts::knowledge::signal::{Origin, Receipt};
+use anthill_contracts::knowledge::usage::{JobLessons, UsedLesson, WorkCost};
+use anthill_contracts::ports::knowledge::KnowledgeError;
+use tokio::sync::broadcast;
+
+use super::erasure::Visit;
+use super::{KnowledgeHandle, KnowledgeMessage, kept};
+
+impl KnowledgeHandle {
+    /// Makes the counts of showings and costs durable.
+    pub async fn flush_counters(&self) -> Result<(), KnowledgeError> {
+        self.visit(|base, now| ((), base.flush_counters(now))).await
+    }
+
+    /// Returns the lessons that were first learned in these jobs, and the origin of those that they have used.
+    pub async fn lessons_of(
+        &self,
+        jobs: BTreeSet<JobId>,
+        used: BTreeSet<SignalId>,
+    ) -> Result<JobLessons, KnowledgeError> {
+        let own = [self.node(), Origin::BUILTIN.node];
+        self.visit(move |base, _| {
+            let replica = base.replica();
+            let is_lesson = |id: &SignalId| {
+                replica
+                    .signal(*id)
+                    .is_some_and(|signal| signal.body.text().is_some())
+            };
+            let mut lessons = JobLessons::default();
+            lessons.learned.extend(
+                jobs.into_iter()
+                    .flat_map(|job_id| replica.born_in(job_id))
+                    .filter(is_lesson),
+            );
+            for id in used {
+                let node = replica.signal(id).map(|signal| signal.author.node);
+                lessons
+                    .used
+                    .push(UsedLesson::new(id, node.filter(|node| !own.contains(node))));
+            }
+            (lessons, Vec::new())
+        })
+        .await
+    }
+
+    /// Returns the texts of the lessons that a run on this node was shown.
+    pub async fn shown_lessons(&self, id: ReceiptId) -> Result<Vec<(SignalId, String)>, KnowledgeError> {
+        let Some(row) = self.store.receipt(id).await? else {
+            return Ok(Vec::new());
+        };
+        let shown = kept::receipt_of(&row)?
+            .exposures
+            .into_iter()
+            .filter(|one| one.kept);
+        Ok(shown
+            .filter_map(|one| Some((one.signal, one.body.text()?.to_owned())))
+            .collect())
+    }
+
+    /// Returns the reports of the runs of jobs from now on. A slow reader misses some.
+    pub fn ended_runs(&self) -> broadcast::Receiver<RunReport> {
+        self.ended.subscribe()
+    }
+
+    pub(super) fn add_cost(&self, receipt: &Receipt, cost: WorkCost) {
+        let tenant = Origin::tenant_number(&receipt.tenant);
+        let scope = receipt.scope.clone();
+        let arm = receipt.arm;
+        let visit: Visit = Box::new(move |state| state.base.count_cost(tenant, &scope, arm, cost));
+        let reply = ractor::concurrency::oneshot().0.into();
+        if let Ok(mailbox) = self.mailbox() {
+            let _ = mailbox.try_send(KnowledgeMessage::Visit { visit, reply });
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! What a job has learned and used, and the verdicts that `--teach` derives from a table's expected values.
+
+use std::collections::BTreeMap;
+
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::JobId;
+use anthill_contracts::job::rows::{RowLayout, RowResult};
+use anthill_contracts::knowledge::report::Rating;
+use anthill_contracts::knowledge::usage::JobLessons;
+use anthill_contracts::knowledge::verdict::{JobVerdict, lesson_text};
+use futures::{StreamExt as _, stream};
+
+use crate::connect::Workplace;
+use crate::words;
+
+/// Verdicts in flight, which share a write to the disk.
+const VERDICTS_AT_ONCE: usize = 16;
+
+/// Returns a job's lessons with a line about them, if it has any. An older daemon cannot tell.
+pub(super) async fn lessons(place: &Workplace, job_id: JobId) -> Option<(JobLessons, String)> {
+    let lessons = place.jobs.lessons(job_id).await.ok()?;
+    if lessons.learned.is_empty() && lessons.used.is_empty() {
+        return None;
+    }
+    let mut by_node = BTreeMap::<&str, u64>::new();
+    for node in lessons.used.iter().filter_map(|lesson| lesson.node.as_deref()) {
+        *by_node.entry(node).or_default() += 1;
+    }
+    let nodes = match place.fleet.as_ref().filter(|_| !by_node.is_empty()) {
+        Some(fleet) => fleet.nodes().await.unwrap_or_default(),
+        None => Vec::new(),
+    };
+    let origins = by_node.into_iter().map(|(number, count)| {
+        let known = nodes.iter().find(|node| node.node == number);
+        format!(
+            ", {count} from node {}",
+            words::name(known.map_or(number, |node| &node.name))
+        )
+    });
+    let [learned, used] = [lessons.learned.len(), lessons.used.len()].map(|count| words::count(count as u64));
+    let at_least = if lessons.partial { "at least " } else { "" };
+    let line = format!(
+        "{at_least}{learned} learned; {at_least}{used} used{}",
+        origins.collect::<String>()
+    );
+    Some((lessons, line))
+}
+
+/// Rates each scored row, and gives a wrong one its expected value as the right answer.
+pub(super) async fn teach(place: &Workplace, job_id: JobId) -> Result<(), UserError> {
+    let mut problems = Vec::new();
+    let mut next = Some(0);
+    while let Some(number) = next {
+        let batch = place.jobs.batch(job_id, number).await?;
+        next = batch.next;
+        let verdicts = batch.rows.iter().filter_map(|row| verdict(&batch.layout, row));
+        let judging = verdicts.map(|(job_id, verdict)| place.control.judge(job_id, verdict));
+        let judged: Vec<_> = stream::iter(judging).buffered(VERDICTS_AT_ONCE).collect().await;
+        problems.extend(judged.into_iter().filter_map(Result::err));
+    }
+    problems.first().map_or(Ok(()), |first| {
+        let rows = words::counted(problems.len() as u64, "row");
+        Err(UserError::new(
+            first.code,
+            format!("{rows} taught nothing; the first: {}", first.message),
+        ))
+    })
+}
+
+fn verdict(layout: &RowLayout, row: &RowResult) -> Option<(JobId, JobVerdict)> {
+    let (job_id, task_id) = row.task?;
+    if row.correct? {
+        return Some((job_id, JobVerdict::on_task(task_id, Rating::Good)));
+    }
+    let (field, column) = layout.expected?;
+    let field = &layout.fields[field];
+    let expected = row.cells[column].text().trim();
+    let choice = field
+        .choices
+        .iter()
+        .find(|choice| choice.eq_ignore_ascii_case(expected));
+    let answer = format!(
+        "{} = {}",
+        field.name(),
+        serde_json::json!(choice.map_or(expected, String::as_str))
+    );
+    let verdict = JobVerdict {
+        answer: Some(answer).filter(|answer| lesson_text(None, Some(answer)).is_ok()),
+        ..JobVerdict::on_task(task_id, Rating::Bad)
+    };
+    Some((job_id, verdict))
+}

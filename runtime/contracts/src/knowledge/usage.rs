@@ -1,0 +1,91 @@
+//! What checked work costs with and without lessons, and the lessons of one job.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::id::{ScopePath, SignalId};
+
+/// Sums over the checked tasks of jobs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct WorkCost {
+    /// Number of tasks whose result was accepted, at any attempt.
+    pub accepted: u64,
+    /// Model calls of the workers of all tasks, accepted or not.
+    pub calls: u64,
+    /// Input and output tokens of these calls.
+    pub tokens: u64,
+}
+
+impl WorkCost {
+    /// Returns the cost of one task.
+    pub fn of_task(is_accepted: bool, calls: u64, tokens: u64) -> Self {
+        Self {
+            accepted: is_accepted.into(),
+            calls,
+            tokens,
+        }
+    }
+
+    /// Adds other tasks.
+    pub const fn add(&mut self, other: Self) {
+        self.accepted = self.accepted.saturating_add(other.accepted);
+        self.calls = self.calls.saturating_add(other.calls);
+        self.tokens = self.tokens.saturating_add(other.tokens);
+    }
+}
+
+/// The cost of one kind of task in the last 30 days, on all nodes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct KindCost {
+    /// The scope of a role.
+    pub kind: ScopePath,
+    /// Tasks that could be shown lessons.
+    pub treated: WorkCost,
+    /// Tasks of the control group.
+    pub control: WorkCost,
+}
+
+impl KindCost {
+    /// Returns the cost of a kind from that of the treatment group and that of the control group.
+    pub const fn new(kind: ScopePath, [treated, control]: [WorkCost; 2]) -> Self {
+        Self {
+            kind,
+            treated,
+            control,
+        }
+    }
+}
+
+/// The lessons that a job and its child jobs have learned and used.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct JobLessons {
+    /// The lessons that were first learned in it.
+    pub learned: Vec<SignalId>,
+    /// The lessons that its agents were shown.
+    pub used: Vec<UsedLesson>,
+    /// Whether there may be more, because only the start of a long journal was read.
+    pub partial: bool,
+}
+
+/// A lesson that an agent was shown.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct UsedLesson {
+    /// The lesson.
+    pub signal: SignalId,
+    /// The hexadecimal number of the node that learned it; null if that is the node that answers, or is unknown.
+    pub node: Option<String>,
+}
+
+impl UsedLesson {
+    /// Returns a lesson with the number of the other node that learned it, if there is one.
+    pub fn new(signal: SignalId, node: Option<u64>) -> Self {
+        Self {
+            signal,
+            node: node.map(|node| format!("{node:016x}")),
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Selects the standing notes of a run. Unlike other conventions they are withheld only on suspicion, which keeps prompts cacheable.
+
+use std::collections::BTreeMap;
+
+use anthill_contracts::knowledge::recall::SIGNALS_SHOWN_MAX;
+use anthill_contracts::knowledge::report::Verdict;
+use anthill_contracts::knowledge::signal::Signal;
+
+use super::{Candidate, LessonSelector, Priority, Room};
+use crate::base::recurrence;
+use crate::beliefs::contrast::{Contrast, Role};
+use crate::beliefs::pins;
+use crate::facts::fact::ScopeId;
+
+/// The weight of the last three runs, from which a note can be suspected.
+const RECENT_RUNS_MIN: f64 = 2.4;
+
+/// A note is suspected if its recent runs succeed less often than this, or fall short of their kind by the margin.
+const SUCCESS_MIN: f64 = 0.1;
+const SUSPICIOUS_MARGIN: f64 = 0.4;
+
+impl LessonSelector<'_> {
+    /// Takes the notes that fit, and returns them, oldest first. A job's are cached, so they have a room of their own. An external
+    /// agent's limit is that of its prompt, so they share its room.
+    pub(super) fn take_standing_notes(
+        &mut self,
+        shares_room: bool,
+        taken: &mut BTreeMap<usize, Role>,
+    ) -> Vec<Candidate> {
+        let Room { tokens, slots } = self.room;
+        let room = if shares_room {
+            self.room = Room {
+                tokens: tokens.div_ceil(2),
+                slots: slots.div_ceil(2),
+            };
+            Room {
+                tokens: tokens / 2,
+                slots: slots / 2,
+            }
+        } else {
+            Room {
+                tokens,
+                slots: (slots * 3 / 2).min(SIGNALS_SHOWN_MAX.saturating_sub(slots)),
+            }
+        };
+        let mut rest = std::mem::replace(&mut self.room, room);
+        let view = self.reading.by.view;
+        let mut notes = Vec::new();
+        for lesson in recurrence::standing(self.held, view, self.query) {
+            if !self.room.fits(lesson.tokens)
+                || pins::is_pinned(&self.held.replica, view.own().tenant, lesson.id)
+            {
+                continue;
+            }
+            self.notes.push((lesson.id, tool_error(lesson)));
+            let candidate = self.consider(lesson, 0.0, Role::Convention);
+            if let Some(note) = candidate.and_then(|candidate| self.weigh_note(candidate)) {
+                self.take(note, taken);
+                notes.push(note);
+            }
+        }
+        if shares_room {
+            rest.tokens += self.room.tokens;
+            rest.slots += self.room.slots;
+        }
+        self.room = rest;
+        notes.sort_by_key(|note| {
+            let lesson = &self.choice.signals[note.place];
+            (lesson.created, lesson.id)
+        });
+        notes
+    }
+
+    /// Returns whether a lesson was weighed as a note, or is about the same error of a tool as one that was.
+    pub(super) fn is_among_notes(&self, lesson: &Signal) -> bool {
+        let error = tool_error(lesson);
+        self.notes
+            .iter()
+            .any(|note| note.0 == lesson.id || error.is_some() && note.1 == error)
+    }
+
+    fn weigh_note(&mut self, note: Candidate) -> Option<Candidate> {
+        let params = &self.held.params;
+        let contrast = Contrast::of(
+            &self.reading,
+            self.choice.signals[note.place].id,
+            Role::Convention,
+        );
+        if contrast.harms(params) {
+            self.choice.considered[note.place].verdict = Verdict::BelowZero;
+            return None;
+        }
+        let usual = 1.0 - self.failure_rate(ScopeId::of(self.query.scope));
+        let least = SUCCESS_MIN.max(usual - SUSPICIOUS_MARGIN);
+        let is_suspect = contrast.recent.n >= RECENT_RUNS_MIN && contrast.recent.mean() < Some(least);
+        let withheld = contrast.withheld_share(f64::from(is_suspect), 0.0, params);
+        Some(Candidate {
+            propensity: note.propensity.min(1.0 - withheld),
+            priority: Priority::Likely,
+            ..note
+        })
+    }
+}
+
+fn tool_error(lesson: &Signal) -> Option<u32> {
+    (!lesson.trigger.require.is_empty()).then(|| recurrence::pattern(lesson, ""))?
+}

@@ -1,0 +1,111 @@
+//! Counts that are only reported: how often each lesson was shown, and what checked work has cost.
+//!
+//! They gather in memory, so that a run writes no fact for them. A crash loses those since the last [`KnowledgeBase::flush_counters`].
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use anthill_contracts::id::{ScopePath, SignalId};
+use anthill_contracts::knowledge::signal::Arm;
+use anthill_contracts::knowledge::usage::{KindCost, WorkCost};
+
+use super::KnowledgeBase;
+use crate::facts::fact::{Fact, Other, ScopeId};
+use crate::facts::replica::{Replica, notes};
+
+const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+const COST_DAYS: u64 = 30;
+
+/// The cost of the treatment group and of the control group.
+type GroupCosts = [WorkCost; 2];
+
+/// The counts that are not in a fact yet, by tenant.
+#[derive(Default)]
+pub(super) struct Counters {
+    pub(super) showings: BTreeMap<(u128, SignalId), u64>,
+    costs: BTreeMap<(u128, ScopeId), GroupCosts>,
+}
+
+impl KnowledgeBase {
+    /// Counts the cost of a checked task.
+    pub fn count_cost(&mut self, tenant: u128, scope: &ScopePath, arm: Arm, cost: WorkCost) {
+        let costs = self.counters.costs.entry((tenant, ScopeId::of(scope)));
+        costs.or_default()[usize::from(arm == Arm::Control)].add(cost);
+    }
+
+    /// Adds the gathered counts to this node's notes, and returns the facts to store.
+    pub fn flush_counters(&mut self, now: u64) -> Vec<Fact> {
+        let Counters { showings, costs } = std::mem::take(&mut self.counters);
+        let held = &mut self.held;
+        let mut facts = Vec::new();
+        for ((tenant, lesson), count) in showings {
+            let mut note = notes::about(notes::SHOWINGS, lesson, Vec::new());
+            let earlier = held.replica.other(note.id(), held.origin(tenant));
+            note.content = count
+                .saturating_add(earlier.map_or(0, read_count))
+                .to_be_bytes()
+                .to_vec();
+            if held.replica.signal(lesson).is_some() {
+                facts.extend(held.note(tenant, note, now));
+            }
+        }
+        for ((tenant, scope), added) in costs {
+            let mut note = notes::named(notes::COSTS, scope.0.to_be_bytes().to_vec(), Vec::new());
+            let earlier = held.replica.other(note.id(), held.origin(tenant));
+            let mut days = earlier.map(|note| read_days(note, now)).unwrap_or_default();
+            add(days.entry(now / DAY_MS).or_default(), added);
+            note.content = rmp_serde::to_vec(&days).unwrap_or_default();
+            facts.extend(held.note(tenant, note, now));
+        }
+        facts
+    }
+
+    /// Returns the cost of each kind over all tenants in this base, the most costly first.
+    pub fn costs(&self, now: u64) -> Vec<KindCost> {
+        let replica = &self.held.replica;
+        let mut by_kind = BTreeMap::<&ScopePath, GroupCosts>::new();
+        for (origin, note) in replica.others(notes::COSTS) {
+            let scope = note
+                .key
+                .first_chunk()
+                .map(|key| ScopeId(u64::from_be_bytes(*key)));
+            let kind = scope.and_then(|scope| replica.scope(scope));
+            if let Some(kind) = kind.filter(|_| !replica.is_revoked(origin)) {
+                for costs in read_days(note, now).into_values() {
+                    add(by_kind.entry(kind).or_default(), costs);
+                }
+            }
+        }
+        let kinds = by_kind.into_iter();
+        let mut kinds: Vec<_> = kinds
+            .map(|(kind, costs)| KindCost::new(kind.clone(), costs))
+            .collect();
+        kinds.sort_by_key(|kind| Reverse(kind.treated.tokens));
+        kinds
+    }
+}
+
+/// Returns the number of runs that were shown a lesson, on all nodes that count them.
+pub(super) fn showings(replica: &Replica, lesson: SignalId) -> u64 {
+    let notes = replica.others_about(lesson, notes::SHOWINGS);
+    notes
+        .map(|(_, note)| read_count(note))
+        .fold(0, u64::saturating_add)
+}
+
+fn read_count(note: &Other) -> u64 {
+    note.content
+        .first_chunk()
+        .map_or(0, |bytes| u64::from_be_bytes(*bytes))
+}
+
+fn read_days(note: &Other, now: u64) -> BTreeMap<u64, GroupCosts> {
+    let mut days: BTreeMap<u64, GroupCosts> = rmp_serde::from_slice(&note.content).unwrap_or_default();
+    days.split_off(&(now / DAY_MS + 1).saturating_sub(COST_DAYS))
+}
+
+fn add(sums: &mut GroupCosts, costs: GroupCosts) {
+    for (sum, cost) in sums.iter_mut().zip(costs) {
+        sum.add(cost);
+    }
+}

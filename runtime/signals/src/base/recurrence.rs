@@ -1,0 +1,145 @@
+//! Counts how often each objection of a check and each error of a tool occurs. The frequent ones become standing notes.
+//!
+//! Objections that differ only in the values of their tasks are one mistake, for which the first of their lessons stands.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use anthill_contracts::id::{ScopePath, SignalId};
+use anthill_contracts::knowledge::signal::{
+    CHECK_SOURCE, OBJECTION_PREFIX, REPAIR_SOURCE, Signal, TOOL_PREFIX, TOOL_REPAIR_INFIX, TOOL_SOURCE,
+};
+use serde::{Deserialize, Serialize};
+
+use super::holdings::Holdings;
+use crate::beliefs::view::BeliefCache;
+use crate::choice::retrieval::Query;
+use crate::facts::fact::{Fact, Other, ScopeId};
+use crate::facts::replica::notes;
+
+/// Most mistakes that one origin counts for a scope or a tool. A further one replaces the rarest.
+const MISTAKES_MAX: usize = 32;
+
+/// The tasks from which an objection is a standing note. A tool's error needs only one, since it has a repair.
+const RECURRING_FROM: u32 = 2;
+
+/// One entry of a note of the kind [`notes::RECURRENCE`].
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Mistake {
+    pattern: u32,
+    lesson: SignalId,
+    tasks: u32,
+}
+
+/// Returns a hash of the mistake that a lesson describes, without numbers and without its task's names and quoted values.
+pub(super) fn pattern(lesson: &Signal, task: &str) -> Option<u32> {
+    let text = lesson.body.text()?;
+    let mistake = match text.strip_prefix(TOOL_PREFIX) {
+        // Without a quoted error, only the repair tells two mistakes apart.
+        Some(call) if call.contains('“') => call.rsplit_once(TOOL_REPAIR_INFIX)?.0,
+        Some(call) => call,
+        None => text.strip_prefix(OBJECTION_PREFIX)?,
+    };
+    let is_gap = |c: char| !c.is_alphanumeric() && c != '_';
+    let task = task.to_lowercase();
+    let of_task: BTreeSet<&str> = task.split(is_gap).collect();
+    let mut hasher = blake3::Hasher::new();
+    for (position, part) in mistake.split(['\'', '"', '`']).enumerate() {
+        for word in part.split(is_gap).filter(|word| !word.is_empty()) {
+            let may_be_value = position % 2 == 1 || word.starts_with(char::is_uppercase);
+            let is_value = may_be_value && of_task.contains(&*word.to_lowercase());
+            if !is_value && !word.contains(char::is_numeric) {
+                hasher.update(word.as_bytes()).update(b" ");
+            }
+        }
+    }
+    Some(u32::from_le_bytes(*hasher.finalize().as_bytes().first_chunk()?))
+}
+
+/// Counts one more task that has taught a lesson, if the lesson describes a mistake.
+pub(super) fn count(held: &mut Holdings, id: SignalId, tenant: u128, task: &str, now: u64) -> Option<Fact> {
+    let lesson = held.replica.signal(id).filter(|_| held.is_in_use(id, tenant))?;
+    // An agent's own lesson may imitate the runtime's wording.
+    let is_of_runtime = [CHECK_SOURCE, REPAIR_SOURCE, TOOL_SOURCE].contains(&&*lesson.source);
+    let pattern = pattern(lesson, task).filter(|_| is_of_runtime)?;
+    let mut note = empty_note(&lesson.scope, lesson.trigger.require.first_key_value());
+    let stored = held.replica.other(note.id(), held.origin(tenant));
+    let mut mistakes = stored.map(read).unwrap_or_default();
+    mistakes.retain(|mistake| held.is_in_use(mistake.lesson, tenant));
+    if let Some(known) = mistakes.iter_mut().find(|known| known.pattern == pattern) {
+        known.tasks = known.tasks.saturating_add(1);
+    } else {
+        mistakes.insert(
+            0,
+            Mistake {
+                pattern,
+                lesson: id,
+                tasks: 1,
+            },
+        );
+        mistakes.sort_by_key(|mistake| {
+            Reverse(if mistake.lesson == id {
+                u32::MAX
+            } else {
+                mistake.tasks
+            })
+        });
+        mistakes.truncate(MISTAKES_MAX);
+    }
+    note.content = rmp_serde::to_vec(&mistakes).ok()?;
+    held.note(tenant, note, now)
+}
+
+/// Returns the standing notes that a task can use, the most frequent mistake first.
+pub(super) fn standing<'a>(
+    held: &'a Holdings,
+    view: &BeliefCache,
+    query: &Query<'_>,
+) -> Vec<&'a Arc<Signal>> {
+    let root = query.scope.lineage().last();
+    let tools = query.state.iter().filter(|(name, _)| name.starts_with("tool:"));
+    let of_tools = tools.filter_map(|tool| Some(empty_note(root.as_ref()?, Some(tool))));
+    let of_scopes = query.scope.lineage().map(|scope| empty_note(&scope, None));
+    let counted = of_scopes
+        .chain(of_tools)
+        .flat_map(|note| held.replica.others_named(note.id()))
+        .filter(|(origin, _)| origin.tenant == view.own().tenant && view.is_trusted(*origin));
+    let mut merged = BTreeMap::<u32, (u32, &Arc<Signal>)>::new();
+    for mistake in counted.flat_map(|(_, note)| read(note)) {
+        let usable = held.usable_lesson(mistake.lesson, query);
+        let Some(lesson) = usable.filter(|lesson| held.is_in_use(lesson.id, view.own().tenant)) else {
+            continue;
+        };
+        let (tasks, first) = merged.entry(mistake.pattern).or_insert((0, lesson));
+        *tasks = tasks.saturating_add(mistake.tasks);
+        if (lesson.created, lesson.id) < (first.created, first.id) {
+            *first = lesson;
+        }
+    }
+    let mut frequent: Vec<_> = merged.into_values().collect();
+    frequent.retain(|(tasks, lesson)| *tasks >= RECURRING_FROM || !lesson.trigger.require.is_empty());
+    frequent.sort_by_key(|(tasks, lesson)| (Reverse(*tasks), Reverse(lesson.created)));
+    // Tasks with other values can give one lesson several patterns.
+    let mut seen = BTreeSet::new();
+    let lessons = frequent.into_iter().map(|(_, lesson)| lesson);
+    lessons.filter(|lesson| seen.insert(lesson.id)).collect()
+}
+
+/// Returns the lessons in a note.
+pub(super) fn lessons_in(note: &Other) -> impl Iterator<Item = SignalId> + use<> {
+    read(note).into_iter().map(|mistake| mistake.lesson)
+}
+
+fn empty_note(scope: &ScopePath, tool: Option<(&String, &String)>) -> Other {
+    let tool = tool.map(|(name, version)| SignalId::of_parts(&[name.as_bytes(), version.as_bytes()]));
+    let mut key = ScopeId::of(scope).0.to_be_bytes().to_vec();
+    key.extend(tool.iter().flat_map(SignalId::as_bytes));
+    notes::named(notes::RECURRENCE, key, Vec::new())
+}
+
+fn read(note: &Other) -> Vec<Mistake> {
+    let mut mistakes: Vec<Mistake> = rmp_serde::from_slice(&note.content).unwrap_or_default();
+    mistakes.truncate(MISTAKES_MAX);
+    mistakes
+}

@@ -1,0 +1,70 @@
+//! A person's correction of a row, which is that row's answer when its table runs again.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use anthill_actors::step_agent::AgentPorts;
+use anthill_contracts::id::TaskId;
+use anthill_contracts::job::rows::OutputField;
+use anthill_contracts::ports::store::Memo;
+use serde_json::Value;
+
+use crate::lead::machine::Lookup;
+
+/// The corrected results of the rows whose workers have not started yet.
+#[derive(Clone, Default)]
+pub(super) struct Corrections(Arc<Mutex<BTreeMap<TaskId, Vec<u8>>>>);
+
+impl Corrections {
+    /// Keeps the earlier result of a row with its correction applied, if that gives a valid result.
+    pub(super) async fn prepare(&self, ports: &AgentPorts, lookup: &Lookup, memo: &Memo) {
+        let correcting = async {
+            let fields = &lookup.spec.table()?.layout.fields;
+            let role = ports.roles.get(lookup.node.role.as_ref()?)?;
+            let correction = ports
+                .knowledge
+                .correction(&lookup.spec.tenant, memo.task_id)
+                .await?;
+            let earlier = ports.store.blob(memo.output).await.ok()?;
+            let body = apply(&correction, fields, earlier.bytes())?;
+            role.violations(&body).is_empty().then_some(body)
+        };
+        if let Some(body) = correcting.await {
+            self.0
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .insert(lookup.task_id, body);
+        }
+    }
+
+    pub(super) fn take(&self, task_id: TaskId) -> Option<Vec<u8>> {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .remove(&task_id)
+    }
+}
+
+/// Applies a correction of the form `name = "text", other = "text"`, as `job correct` writes it.
+fn apply(mut correction: &str, fields: &[OutputField], earlier: &[u8]) -> Option<Vec<u8>> {
+    let mut result: Value = serde_json::from_slice(earlier).unwrap_or_default();
+    loop {
+        let (name, rest) = correction.split_once(" = ")?;
+        let mut texts = serde_json::Deserializer::from_str(rest).into_iter::<String>();
+        let text = texts.next()?.ok()?;
+        let Some(key) = &fields.iter().find(|field| field.name() == name)?.key else {
+            return Some(text.into_bytes());
+        };
+        let value = result.as_object_mut()?.entry(key).or_insert(Value::Null);
+        *value = match value {
+            Value::Null if text.is_empty() => Value::Null,
+            Value::String(_) | Value::Null => Value::String(text),
+            Value::Bool(_) => Value::Bool(text.to_lowercase().parse().ok()?),
+            _ => serde_json::from_str(&text).ok()?,
+        };
+        match rest[texts.byte_offset()..].strip_prefix(", ") {
+            Some(more) => correction = more,
+            None => return serde_json::to_vec(&result).ok(),
+        }
+    }
+}

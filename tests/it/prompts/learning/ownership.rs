@@ -1,0 +1,173 @@
+//! People see, correct and edit what was learned.
+
+use anthill_kit::reading_model::Act;
+use serde_json::json;
+
+use super::analyst;
+use crate::prompts::{MODEL, Project};
+
+/// Returns a role that routes to `other` unless a lesson names a queue.
+fn router() -> Project {
+    let project = Project::new(|read| {
+        Act::say(
+            json!({ "queue": if read.has("KEY-cards") { "KEY-cards" } else { "other" }, "urgent": false }),
+        )
+    });
+    project.role(
+        "router",
+        "anthill: {fields: {queue: string, urgent: boolean}}",
+        "Route: {{ text }}",
+    );
+    project
+}
+
+#[test]
+fn a_correction_is_its_rows_answer_from_then_on() {
+    let project = router();
+    let rows = ["My PIN is blocked.", "Where do I sign up?"];
+    project.requests_of_rows(&rows, &[]);
+    for cells in ["\"a = \"\"b\"\", c\",false", "\"if a:\n  b\",true"] {
+        project.place.write(
+            "fixed.csv",
+            format!("text,queue,urgent\nMy PIN is blocked.,{cells}\n"),
+        );
+        project.place.run(["job", "correct", "b", "fixed.csv"]).ok();
+        for _ in 0..2 {
+            assert_eq!(project.requests_of_rows(&rows, &[]).len(), 0);
+            assert!(
+                project.result().contains(&format!("blocked.,{cells},succeeded")),
+                "{}",
+                project.result()
+            );
+        }
+    }
+    project.place.run(["job", "verdict", "b", "row 2", "bad"]).ok();
+    assert_eq!(project.requests_of_rows(&rows, &[]).len(), 1);
+}
+
+#[test]
+fn teach_turns_expected_values_into_lessons_after_scoring() {
+    let project = router();
+    project.place.write(
+        "t.csv",
+        "text,label\nMy PIN is blocked.,KEY-cards\nHello.,other\n",
+    );
+    assert!(
+        project
+            .run(&["--rows", "t.csv", "--teach"])
+            .stderr()
+            .contains("`--teach` needs")
+    );
+    let flags = ["--rows", "t.csv", "--expected", "queue=label"];
+    project.run(&flags).ok();
+    assert!(!project.requests_of_rows(&["Is my PIN blocked?"], &[])[0].contains("KEY-cards"));
+    project.place.write(
+        "t.csv",
+        "text,label\nMy PIN is blocked.,KEY-cards\nHello.,other\n",
+    );
+    project.run(&[&flags[..], &["--teach"]].concat()).ok();
+    assert!(
+        project.result().contains("KEY-cards,other,false,false"),
+        "{}",
+        project.result()
+    );
+    assert!(project.requests_of_rows(&["Why is the PIN blocked?"], &[])[0].contains("KEY-cards"));
+}
+
+#[test]
+fn a_rejected_answer_leaves_the_cache_also_if_it_came_from_there() {
+    let project = Project::new(|_| Act::say("five"));
+    project.role("clerk", "tools: [page]\nanthill: {output: text}", "Add.");
+    project.tool("page", "A page.");
+    project.place.write(
+        "job.toml",
+        "name = 'sum'\nbundle = 'b'\ngoal = '2 + 2?'\nwork.cache = '1h'",
+    );
+    let calls_after_run = || {
+        project.place.run(["run", "job.toml"].iter().chain(&MODEL)).ok();
+        project.pages().len()
+    };
+    assert_eq!([calls_after_run(), calls_after_run()], [1, 1]);
+    project.place.run(["job", "verdict", "sum", "bad"]).ok();
+    assert_eq!([calls_after_run(), calls_after_run()], [2, 2]);
+}
+
+#[test]
+fn a_run_says_what_it_learned_and_used_and_the_statistics_say_what_that_saves() {
+    let project = analyst("output: text");
+    let run = |goal: &str, data: &str| {
+        let command = ["run", "b", "--goal", goal, "--out", goal, "--data-dir", data];
+        project.place.run(command.iter().chain(&MODEL)).ok()
+    };
+    let knowledge = |command: &[&str], data: &str| {
+        project
+            .place
+            .run([&["knowledge"], command, &["--data-dir", data]].concat())
+    };
+    let first = run("Revenue.", "a");
+    assert!(first.contains("lessons  2 learned; 0 used\n"), "{first}");
+    knowledge(&["export", "a.bin"], "a").ok();
+    knowledge(&["import", "a.bin"], "b-data").ok();
+    let second = run("Bicycles.", "b-data");
+    assert!(second.contains("; 1 used, 1 from node "), "{second}");
+    let listed = knowledge(&["list", "--scope", "work", "--json"], "b-data").json();
+    let shown = listed["signals"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(|row| row["exposures"].as_u64());
+    assert_eq!(shown.sum::<Option<u64>>(), Some(1));
+    let stats = knowledge(&["stats"], "b-data").ok();
+    assert!(
+        stats.contains("PER ACCEPTED RESULT") && stats.contains("1.5 calls"),
+        "{stats}"
+    );
+}
+
+#[test]
+fn lessons_can_be_edited_in_a_text_file() {
+    let project = analyst("output: text");
+    project.run(&[]).ok();
+    let knowledge = |verb| project.place.run(["knowledge", verb, "lessons.toml"]);
+    knowledge("export").ok();
+    assert!(knowledge("import").ok().contains("0 new, 0 edited, 2 unchanged"));
+    let exported = project.place.read("lessons.toml");
+    let added = "\n[[lesson]]\nscope = 'work/analyst'\ndo = 'Do it with KEY-added.'\n";
+    let edited = exported.replace("use KEY-cents", "use KEY-edited") + added;
+    project.place.write(
+        "lessons.toml",
+        format!("\u{feff}{}", edited.replace('\n', "\r\n")),
+    );
+    assert!(knowledge("import").ok().contains("1 new, 2 edited, 0 unchanged"));
+    project
+        .place
+        .write("lessons.toml", edited.replace("KEY-edited", "KEY-twice"));
+    assert!(knowledge("import").ok().contains("0 new, 2 edited, 1 unchanged"));
+    project.role("analyst", "anthill: {output: text}", "Write it again.");
+    let request = project.requests_of(&[]).remove(0);
+    assert!(
+        ["twice", "added", "edited", "cents"].map(|key| request.contains(&format!("KEY-{key}")))
+            == [true, true, false, false],
+        "{request}"
+    );
+
+    let teacher = project.place.run(["job", "list", "--json"]).json()["jobs"][1]["job_id"].take();
+    project
+        .place
+        .run(["erase", "job", teacher.as_str().expect("an ID"), "--yes"])
+        .ok();
+    project.place.write("lessons.toml", exported);
+    assert!(
+        knowledge("import")
+            .ok()
+            .contains("0 new, 0 edited, 0 unchanged, 2 revoked")
+    );
+    project
+        .place
+        .write("lessons.toml", format!("{added}[[lesson]]\nscope = 'work'\n"));
+    assert!(
+        knowledge("import")
+            .stderr()
+            .contains("lesson 2 needs exactly one of `do` and `avoid`")
+    );
+}
