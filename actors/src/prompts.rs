@@ -166,7 +166,7 @@ impl WorkOrder {
             thinks_aloud: node.part.as_deref() == Some(&NodePart::Collapsed),
             tools: self.role.tools(tools).map(|tool| self.offered(tool)).collect(),
             takes_lessons: spec.knowledge.used
-                && spec.may_teach()
+                && !spec.is_personal()
                 && writes_words
                 && is_scored
                 && self.role.takes_lessons(),

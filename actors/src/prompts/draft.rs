@@ -99,7 +99,7 @@ pub(super) fn first_turn(
         body => body.as_str(),
         left_out => left_out,
         signals => signals,
-        signals_fence => fence::name(signals),
+        signals_fence => if order.roles.is_v1() { fence::name(signals) } else { fence::short_name(signals) },
         lessons => order.asks_for_lessons_at_once(),
         schema => contract.map(|contract| contract.schema.schema.to_string()),
         about => about,

@@ -16,6 +16,14 @@ pub(super) fn name(text: &str) -> String {
         .unwrap_or_default()
 }
 
+/// Returns the shortest start of [`name`], of at least four characters, that the text does not contain.
+pub(super) fn short_name(text: &str) -> String {
+    let mut name = name(text);
+    let length = (4..name.len()).find(|length| !text.contains(&name[..*length]));
+    name.truncate(length.unwrap_or(name.len()));
+    name
+}
+
 fn candidate(text: &str, draw: u64) -> String {
     let digest = Digest::of_parts([text.as_bytes(), draw.to_le_bytes().as_slice()]);
     let first = u64::from_be_bytes(std::array::from_fn(|index| digest.as_bytes()[index]));
@@ -49,12 +57,7 @@ pub(super) fn cells(row: &Map<String, Value>) -> String {
             ]
         })
         .collect();
-    let all = cells.as_flattened().concat();
-    let name = name(&all);
-    let mark = (4..name.len())
-        .map(|length| &name[..length])
-        .find(|mark| !all.contains(mark))
-        .unwrap_or(&name);
+    let mark = &short_name(&cells.as_flattened().concat());
     let lines = cells
         .iter()
         .flat_map(|[column, text]| ["<<<", mark, " ", column, ">>>\n", text, "\n"]);

@@ -64,6 +64,8 @@ pub struct Session<'a> {
     pub(crate) is_strict: bool,
     /// Whether a table's expected values become verdicts.
     pub(crate) teaches: bool,
+    /// Why `--teach` failed, which is reported after the result has been written.
+    teaching_problem: Option<UserError>,
     /// The lessons of the job that has stopped, with the summary's line about them.
     lessons: Option<(JobLessons, String)>,
     approver: Approver,
@@ -131,6 +133,7 @@ impl<'a> Session<'a> {
             hint: None,
             is_strict: false,
             teaches: false,
+            teaching_problem: None,
             lessons: None,
             approver: Approver::default(),
             policy,
@@ -425,18 +428,20 @@ impl<'a> Session<'a> {
     /// Follows a job until it stops, and returns its row; `None` if a signal ended the watching and the job continues.
     async fn finish(&mut self, job_id: JobId, from_seq: u64) -> Result<Option<JobRow>, Failure> {
         let end = self.attend(job_id, from_seq).await;
-        let mut warning = None;
+        let mut taught = None;
         // The knowledge stops with the node.
         if let Ok(Some(JobEnd { problem: None, .. })) = &end {
             if self.teaches {
-                warning = learning::teach(&self.place, job_id).await.err();
+                taught = Some(learning::teach(&self.place, job_id).await);
             }
             self.lessons = learning::lessons(&self.place, job_id).await;
         }
         self.place.stop().await;
         self.view.close();
-        if let Some(problem) = warning {
-            notices::notice(&format!("warning: `--teach` failed: {}", problem.message));
+        match taught {
+            Some(Ok(line)) => notices::notice(&line),
+            Some(Err(problem)) => self.teaching_problem = Some(problem),
+            None => {}
         }
         let Some(end) = end? else {
             self.view.say(&watching::goes_on(job_id, &self.call));
@@ -524,6 +529,7 @@ impl<'a> Session<'a> {
         }
         let exit = verdict(row)?;
         applied?;
+        self.teaching_problem.take().map_or(Ok(()), Err)?;
         if has_failures {
             let flaw = if row.trouble.is_none() && !row.is_clean() {
                 "only drafted its writes"

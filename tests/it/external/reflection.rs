@@ -248,6 +248,13 @@ fn a_jobs_task_is_read_whole_and_may_replace_a_lesson_until_the_job_is_erased() 
                 .all(|part| records[0].contains(part)),
         "{records:?}"
     );
+    // A crash can keep the links of the reflections from being saved.
+    let control = rusqlite::Connection::open(served.place.path(".anthill/control.db")).expect("it opens");
+    wait_for("the links", || {
+        control
+            .execute("DELETE FROM facts WHERE name LIKE 'link/%'", [])
+            .ok()
+    });
     served.place.run(["erase", "job", &teacher, "--yes"]).ok();
     assert!(
         !json!(signals(&served, "dates"))

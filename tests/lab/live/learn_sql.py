@@ -5,6 +5,7 @@ without it. Finished batches are kept in the working directory, so the same comm
 """
 
 import argparse
+import contextlib
 import csv
 import json
 import random
@@ -151,7 +152,9 @@ def main() -> None:
     parser.add_argument("questions", type=Path, help="geography.json")
     parser.add_argument("database", type=Path, help="its SQLite database")
     parser.add_argument("directory", type=Path, help="the working directory")
-    parser.add_argument("--models", type=Path, required=True, help="see local_model.py")
+    model = parser.add_mutually_exclusive_group(required=True)
+    model.add_argument("--models", type=Path, help="see local_model.py")
+    model.add_argument("--url", help="a llama.cpp server that is already running")
     parser.add_argument("--train", type=int, default=80)
     parser.add_argument("--test", type=int, default=100)
     parser.add_argument("--skip", type=int, default=SKIPPED_TESTS)
@@ -179,7 +182,7 @@ def main() -> None:
     )
     training = read_questions(args.questions, "train", database)[: args.train]
     tests = read_questions(args.questions, "test", database)[args.skip :][: args.test]
-    with server(args.models) as url:
+    with server(args.models) if args.models else contextlib.nullcontext(args.url) as url:
         (directory / "anthill.toml").write_text(CONFIG.format(url=url))
         experiment.answer("a", training, 1, "")
         experiment.anthill("a", "knowledge", "export", "a.bin")

@@ -122,10 +122,12 @@ async fn subject(setting: &Setting, arguments: &EraseArguments) -> Result<Erasur
     };
     Ok(match arguments.kind {
         // A job that was collected has only its whole ID.
-        SubjectKind::Job => ErasureSubject::Job(match name.parse() {
-            Ok(job_id) => job_id,
-            Err(_) => prefix::job(&*connect::jobs(setting).await?, name).await?,
-        }),
+        SubjectKind::Job if let Ok(job_id) = name.parse() => ErasureSubject::Job(job_id),
+        SubjectKind::Job => {
+            let job_id = prefix::job(&*connect::jobs(setting).await?, name).await?;
+            notices::notice(&format!("`{name}` is {job_id}"));
+            ErasureSubject::Job(job_id)
+        }
         SubjectKind::Conversation => ErasureSubject::Conversation(name.clone()),
         SubjectKind::Upload => {
             let digest = name.trim_start_matches("upload/").parse();

@@ -93,26 +93,36 @@ pub(super) fn correct(
         }
         let corrections = Corrections::read(file, layout, &setting.config.data.dir)?;
         let verdicts = corrections.verdicts(&*jobs, job_id, unchanged).await?;
-        let name = jobs.show(job_id).await?.row.name;
-        if let Some(newest) = prefix::job(&*jobs, &name)
-            .await
-            .ok()
-            .filter(|newest| *newest != job_id)
-        {
-            notices::notice(&format!(
-                "warning: {newest} is newer; for a row that it has redone or corrected, only a correction of that job counts"
-            ));
-        }
+        warn_of_newer_run(&*jobs, job_id).await?;
         drop(jobs);
         let place = connect::workplace(&setting).await?;
         let mut ratings = Vec::new();
         let mut rejected = Vec::new();
-        for (label, job_id, verdict) in verdicts {
+        let mut not_kept = Vec::new();
+        for RowVerdict {
+            label,
+            job_id,
+            verdict,
+            may_be_kept,
+        } in verdicts
+        {
             let rating = verdict.rating;
             match place.control.judge(job_id, verdict).await {
-                Ok(_) => ratings.push(rating),
+                Ok(response) => {
+                    ratings.push(rating);
+                    let is_taught = response.lessons.iter().any(|lesson| !lesson.revoked);
+                    not_kept.extend((rating == Rating::Bad && !(may_be_kept && is_taught)).then_some(label));
+                }
                 Err(problem) => rejected.push((label, problem)),
             }
+        }
+        if let Some(first) = not_kept.first() {
+            notices::notice(&format!(
+                "warning: {} will run again, first {}: a correction is not kept if its row had failed, or if it is too long, \
+                 revoked or not of its field's type",
+                words::counted(not_kept.len() as u64, "corrected row"),
+                words::name(first)
+            ));
         }
         place.close().await?;
         let [corrected, good] = [Rating::Bad, Rating::Good]
@@ -121,8 +131,9 @@ pub(super) fn correct(
             console.document(&json!({ "job_id": job_id, "corrected": corrected, "good": good }))?;
         } else {
             console.line(format!(
-                "{job_id}: {} corrected, {good} rated good; the next run keeps your answers, and shows them to similar rows",
-                words::counted(corrected, "row")
+                "{job_id}: {} corrected, {good} rated good; the next run keeps {} of your answers if they fit the role's contract, and shows them to similar rows",
+                words::counted(corrected, "row"),
+                corrected - not_kept.len() as u64
             ))?;
         }
         match rejected.first() {
@@ -138,6 +149,30 @@ pub(super) fn correct(
             None => Ok(0),
         }
     })
+}
+
+async fn warn_of_newer_run(jobs: &dyn JobReads, job_id: JobId) -> Result<(), UserError> {
+    let name = jobs.show(job_id).await?.row.name;
+    if let Some(newest) = prefix::job(jobs, &name)
+        .await
+        .ok()
+        .filter(|newest| *newest != job_id)
+    {
+        notices::notice(&format!(
+            "warning: {newest} is newer; for a row that it has redone or corrected, only a correction of that job counts"
+        ));
+    }
+    Ok(())
+}
+
+/// The verdict on one row of a corrected file.
+struct RowVerdict {
+    label: String,
+    /// The job that did the row's work.
+    job_id: JobId,
+    verdict: JobVerdict,
+    /// Whether a later run can apply the correction to the row's result.
+    may_be_kept: bool,
 }
 
 /// The answers in a corrected file.
@@ -228,13 +263,13 @@ impl Corrections {
  }).collect()
     }
 
-    /// Returns each verdict with its row's label and its job. Rows without a change get the rating `unchanged`, if there is one.
+    /// Returns a verdict for each changed row. Rows without a change get the rating `unchanged`, if there is one.
     async fn verdicts(
         &self,
         jobs: &dyn JobReads,
         job_id: JobId,
         unchanged: Option<Rating>,
-    ) -> Result<Vec<(String, JobId, JobVerdict)>, UserError> {
+    ) -> Result<Vec<RowVerdict>, UserError> {
         let mut verdicts = Vec::new();
         for (row, theirs) in self.originals(jobs, job_id).await?.into_iter().zip(&self.answers) {
             let mut answer = self.correction(&row, theirs)?;
@@ -254,17 +289,28 @@ impl Corrections {
                     words::name(&row.label)
                 ));
             }
-            verdicts.push((
-                row.label,
+            let mut cells = row.output.iter().zip(&theirs.1[self.identifying.len()..]);
+            let has_types = cells.all(|(before, after)| {
+                let is_json = matches!(
+                    before.value(),
+                    Value::Number(_) | Value::Array(_) | Value::Object(_)
+                );
+                !is_json
+                    || before.agrees_with(after)
+                    || serde_json::from_str::<Value>(&text_of(after)).is_ok()
+            });
+            verdicts.push(RowVerdict {
+                may_be_kept: row.status == TaskStatus::Succeeded && has_types,
+                label: row.label,
                 job_id,
-                JobVerdict {
+                verdict: JobVerdict {
                     answer,
                     ..JobVerdict::on_task(task_id, rating)
                 },
-            ));
+            });
         }
         // Equal rows may share a task, and then a correction must have the last word.
-        verdicts.sort_by_key(|(.., verdict)| verdict.rating == Rating::Bad);
+        verdicts.sort_by_key(|row| row.verdict.rating == Rating::Bad);
         Ok(verdicts)
     }
 

@@ -11,14 +11,23 @@ use anthill_contracts::knowledge::verdict::{JobVerdict, lesson_text};
 use futures::{StreamExt as _, stream};
 
 use crate::connect::Workplace;
-use crate::words;
+use crate::{notices, words};
 
 /// Verdicts in flight, which share a write to the disk.
 const VERDICTS_AT_ONCE: usize = 16;
 
 /// Returns a job's lessons with a line about them, if it has any. An older daemon cannot tell.
 pub(super) async fn lessons(place: &Workplace, job_id: JobId) -> Option<(JobLessons, String)> {
-    let lessons = place.jobs.lessons(job_id).await.ok()?;
+    let lessons = match place.jobs.lessons(job_id).await {
+        Ok(lessons) => lessons,
+        Err(problem) => {
+            notices::notice(&format!(
+                "warning: cannot list the job's lessons: {}",
+                problem.message
+            ));
+            return None;
+        }
+    };
     if lessons.learned.is_empty() && lessons.used.is_empty() {
         return None;
     }
@@ -46,8 +55,10 @@ pub(super) async fn lessons(place: &Workplace, job_id: JobId) -> Option<(JobLess
     Some((lessons, line))
 }
 
-/// Rates each scored row, and gives a wrong one its expected value as the right answer.
-pub(super) async fn teach(place: &Workplace, job_id: JobId) -> Result<(), UserError> {
+/// Rates each scored row, and gives a wrong one its expected value as the right answer. Returns a line that says so.
+pub(super) async fn teach(place: &Workplace, job_id: JobId) -> Result<String, UserError> {
+    let mut rated = 0;
+    let mut answers = 0;
     let mut problems = Vec::new();
     let mut next = Some(0);
     while let Some(number) = next {
@@ -56,15 +67,26 @@ pub(super) async fn teach(place: &Workplace, job_id: JobId) -> Result<(), UserEr
         let verdicts = batch.rows.iter().filter_map(|row| verdict(&batch.layout, row));
         let judging = verdicts.map(|(job_id, verdict)| place.control.judge(job_id, verdict));
         let judged: Vec<_> = stream::iter(judging).buffered(VERDICTS_AT_ONCE).collect().await;
-        problems.extend(judged.into_iter().filter_map(Result::err));
+        for outcome in judged {
+            match outcome {
+                Ok(response) => {
+                    rated += 1;
+                    answers += u64::from(response.lessons.iter().any(|lesson| !lesson.revoked));
+                }
+                Err(problem) => problems.push(problem),
+            }
+        }
     }
-    problems.first().map_or(Ok(()), |first| {
+    if let Some(first) = problems.first() {
         let rows = words::counted(problems.len() as u64, "row");
-        Err(UserError::new(
-            first.code,
-            format!("{rows} taught nothing; the first: {}", first.message),
-        ))
-    })
+        let message = format!("`--teach` failed for {rows}; the first: {}", first.message);
+        return Err(UserError::new(first.code, message));
+    }
+    Ok(format!(
+        "`--teach` rated {} and taught {}; these rows will reuse them, so measure the gain on other rows",
+        words::counted(rated, "row"),
+        words::counted(answers, "right answer")
+    ))
 }
 
 fn verdict(layout: &RowLayout, row: &RowResult) -> Option<(JobId, JobVerdict)> {

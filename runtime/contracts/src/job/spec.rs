@@ -128,13 +128,16 @@ impl JobSpec {
         self.conversation.as_ref().is_none_or(|context| context.teaches)
     }
 
-    /// Whether a lesson may quote its tasks, results and errors: they are no end user's without consent, and stay in the tenant.
-    pub fn may_be_quoted(&self) -> bool {
-        let has_consent = self
-            .conversation
+    /// Whether it may hold an end user's words, which no lesson may repeat without consent.
+    pub fn is_personal(&self) -> bool {
+        self.conversation
             .as_ref()
-            .map_or(self.user.is_none(), |context| context.teaches);
-        has_consent && self.knowledge.share <= Visibility::Tenant
+            .map_or(self.user.is_some(), |context| !context.teaches)
+    }
+
+    /// Whether a lesson may quote its tasks, results and errors: they are not personal, and stay in the tenant.
+    pub fn may_be_quoted(&self) -> bool {
+        !self.is_personal() && self.knowledge.share <= Visibility::Tenant
     }
 
     /// The label of a new job that may have run between a backup and its restore. Its writes need approval.

@@ -257,6 +257,7 @@ impl Chooser<'_> {
                 writers: BTreeMap::new(),
                 few: Vec::new(),
                 notes: Vec::new(),
+                objections_left: None,
                 is_row: is_row(ask),
             };
             selector.select(&matches, ask.receipt_id.is_external());
@@ -559,8 +560,14 @@ fn is_row(ask: &RecallRequest) -> bool {
 
 /// Returns whether a lesson is an answer to certain tasks, which says nothing about unlike ones.
 fn is_answer(signal: &Signal) -> bool {
-    let text = signal.body.text().unwrap_or_default();
-    hygiene::answer_of(text).is_some() || text.starts_with(EXAMPLE_PREFIX)
+    signal.body.text().and_then(hygiene::answer_of).is_some() || is_example(signal)
+}
+
+fn is_example(signal: &Signal) -> bool {
+    signal
+        .body
+        .text()
+        .is_some_and(|text| text.starts_with(EXAMPLE_PREFIX))
 }
 
 /// The kind of action of which a run follows only one. Guards are prohibitions: any number holds at once.

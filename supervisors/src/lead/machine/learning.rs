@@ -269,7 +269,7 @@ impl Record {
             return Vec::new();
         }
         let own = state.proposals.iter().cloned();
-        if self.job.spec.as_ref().is_some_and(|spec| !spec.may_teach()) {
+        if self.job.spec.as_ref().is_some_and(|spec| spec.is_personal()) {
             return own.filter(|lesson| lesson.source == TOOL_SOURCE).collect();
         }
         let is_worker = receipt_id == worker_of(&self.job, state.task_id);

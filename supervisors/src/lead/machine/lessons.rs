@@ -10,8 +10,9 @@ use anthill_contracts::job::step::StepKind;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::knowledge::line::quotation;
 use anthill_contracts::knowledge::signal::{
-    ACCEPTED_SOURCE, CHECK_SOURCE, EXAMPLE_PREFIX, OBJECTION_PREFIX, PROPOSALS_PER_RUN_MAX, Polarity,
-    Proposal, REPAIR_SOURCE, SignalBody, TOOL_SOURCE, Trigger,
+    ACCEPTED_SOURCE, CHECK_SOURCE, EXAMPLE_OBJECTION_INFIX, EXAMPLE_PREFIX, EXAMPLE_REPAIR_INFIX,
+    OBJECTION_PREFIX, PROPOSALS_PER_RUN_MAX, Polarity, Proposal, REPAIR_SOURCE, SignalBody, TOOL_SOURCE,
+    Trigger,
 };
 use serde_json::Value;
 
@@ -222,9 +223,9 @@ fn example(task: &str, objection: &str, accepted: Option<&str>) -> String {
     let [task, objection] = [task, objection].map(|text| quotation(text, part));
     let left = EXAMPLE_BYTES_MAX.saturating_sub(task.len() + objection.len());
     let repair = accepted.map_or_else(String::new, |answer| {
-        format!(" Then accepted: {}", quotation(answer, left))
+        format!("{EXAMPLE_REPAIR_INFIX}{}", quotation(answer, left))
     });
-    format!("{EXAMPLE_PREFIX}Task: {task} Rejected at first: {objection}{repair}")
+    format!("{EXAMPLE_PREFIX}Task: {task}{EXAMPLE_OBJECTION_INFIX}{objection}{repair}")
 }
 
 pub(super) fn lesson(polarity: Polarity, text: String, source: &str) -> Proposal {

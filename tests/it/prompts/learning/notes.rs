@@ -2,7 +2,6 @@
 
 use anthill_kit::model_server::{Call, Protocol};
 use anthill_kit::reading_model::{Act, Reading};
-use serde_json::json;
 
 use super::{CHECK, analyst};
 use crate::prompts::{MODEL, Project};
@@ -68,45 +67,59 @@ fn a_planted_instruction_stays_a_quotation_within_its_fence() {
 }
 
 #[test]
-fn a_wrong_standing_note_harms_few_rows() {
-    for rounds in [0, 2] {
-        let project = Project::new(|read| {
-            let is_odd = read.has(">>>\nodd") && !read.has("Your answer was rejected");
-            let is_misled = read.has("KEY-wrong") && !read.has("Your answer was rejected");
-            Act::say(json!({ "due": if is_odd { "odd" } else if is_misled { "1.2." } else { "02-01" } }))
-        });
-        project.model.configure(&project.place, Protocol::Openai, "");
-        project.role(
-            "clerk",
-            &format!("anthill: {{fields: {{due: string}}, rounds: {rounds}, {CHECK}}}"),
-            "Give the date.",
-        );
-        let check = r#"case $(cat) in *'"due":"odd"'*) echo 'Always write KEY-wrong.'; exit 1;; *'"due":"1.2."'*) echo No.; exit 1;; esac"#;
-        project.place.write("b/programs/check.sh", check);
-        let rows = (0..150).map(|number| {
-            format!(
-                "{} {number}\n",
-                if number == 20 || number == 21 {
-                    "odd"
-                } else {
-                    "invoice"
-                }
-            )
-        });
-        project
-            .place
-            .write("t.csv", format!("text\n{}", rows.collect::<String>()));
-        project.place.write(
-            "job.toml",
-            "name = 'dates'\nbundle = 'b'\nrows = 't.csv'\nwork.workers_max = 1",
-        );
-        project.place.run(["run", "job.toml"].iter().chain(&MODEL));
-        let pages = project.pages().into_iter();
-        let harmed = pages
-            .filter(|page| page.contains("KEY-wrong") && !page.contains("Your answer was rejected"))
-            .count();
-        assert!((1..=15).contains(&harmed), "{harmed} rows with {rounds} rounds");
+fn a_row_gets_three_examples_and_their_common_objection_once() {
+    let project = Project::new(|read| {
+        let is_told = read.has("Your answer was rejected");
+        Act::say(if is_told {
+            city(read).to_lowercase()
+        } else {
+            city(read).to_owned()
+        })
+    });
+    project.role(
+        "sql",
+        &format!("anthill: {{output: text, {CHECK}}}"),
+        "Name the city.",
+    );
+    project.place.write(
+        "b/programs/check.sh",
+        geographer().place.read("b/programs/check.sh"),
+    );
+    for city in CITIES {
+        project.requests_of_rows(&[&format!("How many people live in {city}?")], &[]);
     }
+    let request = project
+        .requests_of_rows(&["How many people live in the hills?"], &[])
+        .remove(0);
+    let counts =
+        ["- Task: “How many", "?” Accepted: “", "in lower case"].map(|part| request.matches(part).count());
+    assert_eq!(counts, [3, 2, 1], "{request}");
+}
+
+#[test]
+fn a_role_has_at_most_twelve_notes() {
+    let project = Project::new(|read| {
+        let mistake = ('a'..='p').find(|letter| read.has(&format!(">>>\n{letter}{letter} ")));
+        Act::say(mistake.map_or_else(|| "fine".to_owned(), |letter| format!("bad{letter}")))
+    });
+    project.role(
+        "sql",
+        &format!("anthill: {{output: text, rounds: 0, {CHECK}}}"),
+        "Answer.",
+    );
+    project.place.write(
+        "b/programs/check.sh",
+        r#"! grep -o '"work":"bad.' | cut -c9- | grep ."#,
+    );
+    // The rows that pass keep the notes from being suspected.
+    let rows = ('a'..='p').flat_map(|letter| {
+        ["one", "two"].map(|nth| format!("{letter}{letter} {nth}\neasy {letter} {nth}\nplain {letter} {nth}"))
+    });
+    let rows: Vec<_> = rows.collect();
+    project.requests_of_rows(&rows.iter().map(String::as_str).collect::<Vec<_>>(), &[]);
+    project.requests_of_rows(&["last"], &[]);
+    let system = project.model.calls().last().map(Call::system).unwrap_or_default();
+    assert_eq!(system.matches("- Rejected: “bad").count(), 12, "{system}");
 }
 
 #[test]

@@ -1,6 +1,10 @@
 //! People see, correct and edit what was learned.
 
+use anthill_kit::cluster::Cluster;
+use anthill_kit::model_server::Protocol;
+use anthill_kit::postgres::Postgres;
 use anthill_kit::reading_model::Act;
+use anthill_kit::wait::wait_for;
 use serde_json::json;
 
 use super::analyst;
@@ -46,6 +50,80 @@ fn a_correction_is_its_rows_answer_from_then_on() {
 }
 
 #[test]
+fn a_correction_that_cannot_be_kept_says_so() {
+    let project = Project::new(|read| {
+        Act::say(if read.has("broken") {
+            json!("?")
+        } else {
+            json!({ "cents": 1 })
+        })
+    });
+    project.role("clerk", "anthill: {fields: {cents: number}}", "Price it.");
+    project.requests_of_rows(&["tea", "gold", "broken"], &[]);
+    project
+        .place
+        .write("fixed.csv", "text,cents\ntea,2\ngold,about 9\nbroken,3\n");
+    let corrected = project.place.run(["job", "correct", "b", "fixed.csv"]);
+    assert!(
+        corrected.stderr().contains("2 corrected rows will run again"),
+        "{}",
+        corrected.stderr()
+    );
+    assert!(corrected.ok().contains("keeps 1 of your answers"));
+    let again = project
+        .requests_of_rows(&["tea", "gold", "broken"], &[])
+        .join("\n");
+    assert_eq!(
+        ["tea", "gold", "broken"].map(|row| again.contains(&format!(">>>\n{row}"))),
+        [false, true, true]
+    );
+}
+
+#[test]
+fn a_correction_holds_on_a_second_node_and_routes_report_lessons_and_costs() {
+    let Some(postgres) = Postgres::start() else { return };
+    let mut cluster = Cluster::start(&postgres.database(), 0, "");
+    let models = [analyst("fields: {sql: string}"), analyst("fields: {sql: string}")].map(
+        |Project { model, place }| {
+            place.write("t.csv", "text\nRevenue?\n");
+            place.write("fixed.csv", "text,sql\nRevenue?,mine\n");
+            let tables = "[knowledge]\ncontrol_share = 0.0\naudit_share = 0.0\n[serve.bundles]\nb = 'b'";
+            cluster.add(place, &model.config(Protocol::Openai, tables));
+            model
+        },
+    );
+    let run = ["run", "b", "--rows", "t.csv", "--out", "out", "--model", "fake/m"];
+    cluster[0].place.run(run).ok();
+    let job_id = cluster[0].place.run(["job", "list", "--json"]).json()["jobs"][0]["job_id"].take();
+    let route = format!("/v1/jobs/{}/lessons", job_id.as_str().expect("an ID"));
+    let get = |path: &str| cluster[1].admin(("GET", path), None).json();
+    wait_for("the lessons", || {
+        (get(&route)["learned"].as_array()?.len() == 2).then_some(())
+    });
+    let costs = cluster[0].admin(("GET", "/v1/knowledge/costs"), None).text();
+    assert!(costs.contains("\"calls\":2"), "{costs}");
+    cluster[0].place.run(["job", "correct", "b", "fixed.csv"]).ok();
+    cluster[1].place.run(run).ok();
+    assert!(cluster[1].place.read("out/b.csv").contains("Revenue?,mine,"));
+    assert_eq!(models.iter().map(|model| model.calls().len()).sum::<usize>(), 2);
+}
+
+#[test]
+fn teach_fails_if_an_answer_is_refused_and_still_writes_the_table() {
+    let project = router();
+    project
+        .place
+        .write("t.csv", "text,label\nMy PIN is blocked.,ada@example.com\n");
+    let run = project.run(&["--rows", "t.csv", "--expected", "queue=label", "--teach"]);
+    assert!(
+        run.exit() != Some(0) && run.stderr().contains("`--teach` failed for 1 row"),
+        "{}",
+        run.stderr()
+    );
+    assert!(project.result().contains("other"));
+}
+
+#[test]
 fn teach_turns_expected_values_into_lessons_after_scoring() {
     let project = router();
     project.place.write(
@@ -65,7 +143,12 @@ fn teach_turns_expected_values_into_lessons_after_scoring() {
         "t.csv",
         "text,label\nMy PIN is blocked.,KEY-cards\nHello.,other\n",
     );
-    project.run(&[&flags[..], &["--teach"]].concat()).ok();
+    let taught = project.run(&[&flags[..], &["--teach"]].concat());
+    assert!(
+        taught.stderr().contains("rated 2 rows and taught 1 right answer"),
+        "{}",
+        taught.stderr()
+    );
     assert!(
         project.result().contains("KEY-cards,other,false,false"),
         "{}",

@@ -64,7 +64,16 @@ pub(super) async fn export(
 ) -> Result<u8, Failure> {
     let knowledge = looked_at(setting, tenant).await?;
     let mut in_use = lessons(&*knowledge).await?;
-    in_use.retain(|_, known| known.is_in_use && answer_of(&known.text).is_none());
+    in_use.retain(|_, known| known.is_in_use);
+    let answers = in_use
+        .extract_if(.., |_, known| answer_of(&known.text).is_some())
+        .count();
+    if answers > 0 {
+        let answers = words::counted(answers as u64, "right answer");
+        crate::notices::notice(&format!(
+            "left out {answers}: only a binary export has their tasks"
+        ));
+    }
     let facts = read_snapshot(&knowledge.export(Vec::new()).await?)
         .map_err(|error| UserError::new(&codes::ANSWER_UNKNOWN, error))?;
     let mut entries = BTreeMap::new();

@@ -168,6 +168,7 @@ impl Collector {
         let mut all = self.candidates(caller, subject).await?;
         let mut links = Link::all(&*self.arguments.control).await?;
         links.retain(|link| caller.sees(&link.tenant));
+        links.extend(self.unsaved_links(&all, &links).await?);
         let mut chosen = self.sources(&tenant, subject, &all, &links).await?;
         let is_tenant = matches!(subject, ErasureSubject::Tenant(_));
         let teachers = Teachers {
@@ -236,6 +237,39 @@ impl Collector {
             receipts,
             warnings,
         })
+    }
+
+    /// Returns the links that the specs of reflection jobs name and a crash has kept from being saved.
+    async fn unsaved_links(
+        &self,
+        all: &BTreeMap<JobId, Candidate>,
+        saved: &[Link],
+    ) -> Result<Vec<Link>, UserError> {
+        let saved: BTreeSet<_> = saved
+            .iter()
+            .map(|link| (link.source_job(), link.target))
+            .collect();
+        let mut links = Vec::new();
+        for (job_id, _) in all.iter().filter(|(_, job)| job.is_reflection && job.is_visible) {
+            let Some(spec) = self.arguments.store.spec(*job_id).await? else {
+                continue;
+            };
+            let sources = spec.params.get("sources").and_then(|sources| sources.as_array());
+            let sources = sources
+                .into_iter()
+                .flatten()
+                .filter_map(|id| id.as_str()?.parse().ok());
+            for source in sources.filter(|source| !saved.contains(&(Some(*source), *job_id))) {
+                let source = ErasureSubject::Job(source);
+                links.push(Link::new(
+                    spec.tenant.clone(),
+                    &source,
+                    *job_id,
+                    self.arguments.clock.now(),
+                ));
+            }
+        }
+        Ok(links)
     }
 
     /// Returns the jobs and recalls that have come from a subject.

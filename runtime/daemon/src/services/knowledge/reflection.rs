@@ -94,6 +94,9 @@ struct Params {
     parents: Vec<SignalId>,
     #[serde(default)]
     shown: Vec<SignalId>,
+    /// The jobs and recalls whose text it has. Erasure reads them here, because their links are saved after the job has begun.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    sources: Vec<JobId>,
 }
 
 impl Reflection {
@@ -171,6 +174,7 @@ impl Reflection {
             return Ok(None);
         }
         self.add_shown_lessons(&mut params, report.receipt.id).await?;
+        params.sources = receipts.iter().copied().map(JobId::external).collect();
         let key = report.receipt.id.to_string();
         self.submit(&task.tenant, "reflect", &params, key)
             .await

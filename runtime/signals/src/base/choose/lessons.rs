@@ -13,7 +13,7 @@ use anthill_contracts::knowledge::signal::{
     ACCEPTED_SOURCE, EXAMPLE_PREFIX, OBJECTION_PREFIX, SelectionReason, Signal, SignalState,
 };
 
-use super::{Choice, Room, Selection, is_answer};
+use super::{Choice, Room, Selection, is_answer, is_example};
 use crate::base::conventions::SHORTLIST_MAX;
 use crate::base::holdings::Holdings;
 use crate::beliefs::contrast::{Contrast, Role, is_widespread};
@@ -98,6 +98,8 @@ pub(super) struct LessonSelector<'a> {
     pub(super) few: Vec<SignalId>,
     /// The standing notes that were weighed, each with the pattern of its mistake if that is a tool's error.
     pub(super) notes: Vec<(SignalId, Option<u32>)>,
+    /// How many more objections may be taken. There is no limit while the standing notes are.
+    pub(super) objections_left: Option<usize>,
     /// See [`super::is_row`].
     pub(super) is_row: bool,
 }
@@ -186,27 +188,30 @@ impl<'a> LessonSelector<'a> {
         }
     }
 
-    /// Keeps the best few examples, since a less similar one misleads. Drops the objections that they quote.
+    /// Keeps the best few examples, since a less similar one misleads. Drops the objections that they quote, and leaves their
+    /// unused places to the others, or else one place.
     fn limit_examples(&mut self, matches: &mut Vec<Candidate>) {
         let signals = &self.choice.signals;
-        let text = |one: &Candidate| signals[one.place].body.text().unwrap_or_default();
-        let is_example =
-            |one: &Candidate| one.priority != Priority::Pinned && text(one).starts_with(EXAMPLE_PREFIX);
-        let best: Vec<&str> = matches
+        let unpinned_text = |one: &Candidate| {
+            let text = signals[one.place].body.text();
+            text.filter(|_| one.priority != Priority::Pinned)
+                .unwrap_or_default()
+        };
+        let examples: Vec<&str> = matches
             .iter()
-            .filter(|one| is_example(one))
-            .map(text)
+            .map(unpinned_text)
+            .filter(|text| text.starts_with(EXAMPLE_PREFIX))
             .take(EXAMPLES_MAX)
             .collect();
+        self.objections_left = Some((EXAMPLES_MAX - examples.len()).max(1));
         matches.retain(|one| {
-            let objection = text(one)
-                .strip_prefix(OBJECTION_PREFIX)
-                .filter(|_| one.priority != Priority::Pinned);
-            if objection.is_some_and(|quoted| best.iter().any(|example| example.contains(quoted))) {
+            let text = unpinned_text(one);
+            let objection = text.strip_prefix(OBJECTION_PREFIX);
+            if objection.is_some_and(|quoted| examples.iter().any(|example| example.contains(quoted))) {
                 self.choice.considered[one.place].verdict = Verdict::SaidAlready;
                 return false;
             }
-            !is_example(one) || best.contains(&text(one))
+            !text.starts_with(EXAMPLE_PREFIX) || examples.contains(&text)
         });
     }
 
@@ -279,16 +284,16 @@ impl<'a> LessonSelector<'a> {
         }
         let mut candidate = self.consider(lesson, relevance, Role::Match)?;
         let mut success = 0.5;
+        let all = self.reading.slow(lesson.id, ScopeId::of(&lesson.scope));
         if candidate.priority == Priority::Pinned {
             success = 1.0;
-        } else if self.choice.considered[candidate.place].runs > 0.0 {
-            let inertia = if is_answer(lesson) {
+        } else if all.n > 0.0 || self.choice.considered[candidate.place].runs > 0.0 {
+            let inertia = if is_answer(lesson) && !is_example(lesson) {
                 ANSWER_PRIOR_RUNS
             } else {
                 PRIOR_RUNS
             };
             let toward = |prior: f64, seen: Evidence| (seen.y + inertia * prior) / (seen.n + inertia);
-            let all = self.reading.slow(lesson.id, ScopeId::of(&lesson.scope));
             let recent = self.reading.fast(lesson.id, ScopeId::of(self.query.scope));
             success = toward(toward(success, all), recent);
             let contrast = Contrast {
@@ -405,6 +410,11 @@ impl<'a> LessonSelector<'a> {
     /// Weighs a lesson as a convention. It may be one of `matches` that closer ones have left no room.
     fn weigh_convention(&mut self, id: SignalId, size: KindSize, matches: &[Candidate]) -> Option<Candidate> {
         let params = &self.held.params;
+        // An objection that concerns much of a large kind recurs, and so becomes a standing note without a trial.
+        let text = self.held.replica.signal(id)?.body.text().unwrap_or_default();
+        if matches!(size, KindSize::Large) && text.starts_with(OBJECTION_PREFIX) {
+            return None;
+        }
         let mut candidate = match self.choice.considered.iter().position(|known| known.signal == id) {
             Some(place) if self.choice.considered[place].verdict != Verdict::NoRoom => return None,
             Some(place) => Candidate {
@@ -495,6 +505,17 @@ impl<'a> LessonSelector<'a> {
             known.verdict = Verdict::SaidAlready;
             return;
         }
+        let is_objection = lesson
+            .body
+            .text()
+            .is_some_and(|text| text.starts_with(OBJECTION_PREFIX));
+        if let Some(left) = &mut self.objections_left
+            && is_objection
+            && candidate.priority != Priority::Pinned
+        {
+            let Some(rest) = left.checked_sub(1) else { return };
+            *left = rest;
+        }
         taken.insert(candidate.place, candidate.role);
         let replica = &self.held.replica;
         let keys = if self.is_row {
@@ -536,7 +557,12 @@ impl<'a> LessonSelector<'a> {
         } else {
             best.map_or(1.0, |best| 0.5 * (candidate.score / best).powi(4))
         };
-        let credit = rank * (known.relevance / FULL_CREDIT_RELEVANCE).powi(2).min(1.0);
+        let credit = if is_example(&self.choice.signals[candidate.place]) {
+            // A model may imitate any of the few examples, however distant.
+            1.0
+        } else {
+            rank * (known.relevance / FULL_CREDIT_RELEVANCE).powi(2).min(1.0)
+        };
         if known.verdict != Verdict::Withheld {
             best.get_or_insert(candidate.score);
         }

@@ -65,6 +65,7 @@ impl Reflection {
             task: excerpt(receipt.task_text().unwrap_or_default()),
             tried: excerpt(&trajectory(&*jobs, receipt).await?),
             is_record: true,
+            sources: vec![receipt.job_id],
             ..Params::default()
         };
         if params.tried.is_empty() {
