@@ -160,13 +160,15 @@ impl WorkOrder {
         let writes_words = spec.model.provider() != ModelName::default().provider();
         // The lessons of work that nothing scores are rejected, so asking for them would only cost tokens.
         let is_scored = node.review && (self.role.spec.has_verifier() || spec.review.opinion);
+        // Version 1 asks an end user's job too, so that its recorded calls still match. Those lessons are discarded.
+        let may_teach = spec.may_teach() && (self.roles.is_v1() || !spec.is_personal());
         Self {
             instructions: node.instructions.clone(),
             is_of_map: node.kind == NodeKind::Map,
             thinks_aloud: node.part.as_deref() == Some(&NodePart::Collapsed),
             tools: self.role.tools(tools).map(|tool| self.offered(tool)).collect(),
             takes_lessons: spec.knowledge.used
-                && !spec.is_personal()
+                && may_teach
                 && writes_words
                 && is_scored
                 && self.role.takes_lessons(),

@@ -291,6 +291,7 @@ fn system(order: &WorkOrder, first_turn: &str) -> Result<String, NotReady> {
             .then(|| roles.fragment("lessons"))
             .transpose()?,
         signals::standing_notes(order),
+        signals::quotation_label(order, first_turn),
     ];
     for section in sections.into_iter().flatten() {
         if !system.contains(&section) && !first_turn.contains(&section) {

@@ -430,11 +430,16 @@ impl<'a> Session<'a> {
         let end = self.attend(job_id, from_seq).await;
         let mut taught = None;
         // The knowledge stops with the node.
-        if let Ok(Some(JobEnd { problem: None, .. })) = &end {
+        if let Ok(Some(JobEnd {
+            problem: None,
+            status,
+            ..
+        })) = &end
+        {
             if self.teaches {
                 taught = Some(learning::teach(&self.place, job_id).await);
             }
-            self.lessons = learning::lessons(&self.place, job_id).await;
+            self.lessons = learning::lessons(&self.place, job_id, *status == JobStatus::Succeeded).await;
         }
         self.place.stop().await;
         self.view.close();
@@ -521,6 +526,13 @@ impl<'a> Session<'a> {
         if has_failures {
             summary.exit = codes::JOB_HAS_FAILURES.exit;
         }
+        let mut teaching_problem = self.teaching_problem.take();
+        if let Some(problem) = teaching_problem.take_if(|_| summary.exit != 0 || export_failure.is_some()) {
+            notices::notice(&format!("warning: {}", problem.message));
+        }
+        if let Some(problem) = &teaching_problem {
+            summary.exit = problem.code.exit;
+        }
         let shown = summary.print(self.console);
         let applied = patch::check_applied(&*self.place.jobs, row, &*self.spec(row.job_id).await?).await;
         self.place.close().await?;
@@ -528,8 +540,8 @@ impl<'a> Session<'a> {
             return Err(failure);
         }
         let exit = verdict(row)?;
+        teaching_problem.map_or(Ok(()), Err)?;
         applied?;
-        self.teaching_problem.take().map_or(Ok(()), Err)?;
         if has_failures {
             let flaw = if row.trouble.is_none() && !row.is_clean() {
                 "only drafted its writes"

@@ -250,10 +250,12 @@ fn a_jobs_task_is_read_whole_and_may_replace_a_lesson_until_the_job_is_erased() 
     );
     // A crash can keep the links of the reflections from being saved.
     let control = rusqlite::Connection::open(served.place.path(".anthill/control.db")).expect("it opens");
-    wait_for("the links", || {
-        control
+    let mut deleted = 0;
+    wait_for("both links", || {
+        deleted += control
             .execute("DELETE FROM facts WHERE name LIKE 'link/%'", [])
-            .ok()
+            .ok()?;
+        (deleted == 2).then_some(())
     });
     served.place.run(["erase", "job", &teacher, "--yes"]).ok();
     assert!(

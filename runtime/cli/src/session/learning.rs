@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::rows::{RowLayout, RowResult};
@@ -16,18 +17,22 @@ use crate::{notices, words};
 /// Verdicts in flight, which share a write to the disk.
 const VERDICTS_AT_ONCE: usize = 16;
 
-/// Returns a job's lessons with a line about them, if it has any. An older daemon cannot tell.
-pub(super) async fn lessons(place: &Workplace, job_id: JobId) -> Option<(JobLessons, String)> {
-    let lessons = match place.jobs.lessons(job_id).await {
-        Ok(lessons) => lessons,
-        Err(problem) => {
+/// Returns a job's lessons with a line about them, if it has any. An older daemon lacks the route, and an interrupted node may
+/// have stopped, so neither is worth a warning.
+pub(super) async fn lessons(
+    place: &Workplace,
+    job_id: JobId,
+    has_succeeded: bool,
+) -> Option<(JobLessons, String)> {
+    let warn = |problem: &UserError| {
+        if has_succeeded && problem.code != &codes::REQUEST_INVALID {
             notices::notice(&format!(
                 "warning: cannot list the job's lessons: {}",
                 problem.message
             ));
-            return None;
         }
     };
+    let lessons = place.jobs.lessons(job_id).await.inspect_err(warn).ok()?;
     if lessons.learned.is_empty() && lessons.used.is_empty() {
         return None;
     }

@@ -98,7 +98,7 @@ pub(super) struct LessonSelector<'a> {
     pub(super) few: Vec<SignalId>,
     /// The standing notes that were weighed, each with the pattern of its mistake if that is a tool's error.
     pub(super) notes: Vec<(SignalId, Option<u32>)>,
-    /// How many more objections may be taken. There is no limit while the standing notes are.
+    /// How many more objections may be taken. Standing notes are taken before it is set, and do not count.
     pub(super) objections_left: Option<usize>,
     /// See [`super::is_row`].
     pub(super) is_row: bool,
@@ -396,7 +396,10 @@ impl<'a> LessonSelector<'a> {
         if self.chance(b"sample") < share {
             // Other lessons gather runs as matches, so a convention is among those with the fewest.
             let sample = self.sample(path, SignalId::of_parts(&[self.lot.as_bytes()]));
-            let new = sample.iter().filter(|id| !listed.contains(id));
+            let may_be_tried = |lesson: &Arc<Signal>| !is_example(lesson) && !is_objection(lesson);
+            let new = sample
+                .iter()
+                .filter(|id| !listed.contains(id) && replica.signal(**id).is_some_and(may_be_tried));
             let least = new.min_by_key(|id| replica.run_count(**id)).copied();
             let sampled = least.and_then(|id| self.weigh_convention(id, KindSize::Large, matches));
             conventions.extend(sampled.map(|one| Candidate {
@@ -410,9 +413,7 @@ impl<'a> LessonSelector<'a> {
     /// Weighs a lesson as a convention. It may be one of `matches` that closer ones have left no room.
     fn weigh_convention(&mut self, id: SignalId, size: KindSize, matches: &[Candidate]) -> Option<Candidate> {
         let params = &self.held.params;
-        // An objection that concerns much of a large kind recurs, and so becomes a standing note without a trial.
-        let text = self.held.replica.signal(id)?.body.text().unwrap_or_default();
-        if matches!(size, KindSize::Large) && text.starts_with(OBJECTION_PREFIX) {
+        if matches!(size, KindSize::Large) && is_objection(self.held.replica.signal(id)?) {
             return None;
         }
         let mut candidate = match self.choice.considered.iter().position(|known| known.signal == id) {
@@ -505,12 +506,8 @@ impl<'a> LessonSelector<'a> {
             known.verdict = Verdict::SaidAlready;
             return;
         }
-        let is_objection = lesson
-            .body
-            .text()
-            .is_some_and(|text| text.starts_with(OBJECTION_PREFIX));
         if let Some(left) = &mut self.objections_left
-            && is_objection
+            && is_objection(lesson)
             && candidate.priority != Priority::Pinned
         {
             let Some(rest) = left.checked_sub(1) else { return };
@@ -584,4 +581,13 @@ impl<'a> LessonSelector<'a> {
     fn chance(&self, purpose: &[u8]) -> f64 {
         chance(&[self.lot.as_bytes(), purpose])
     }
+}
+
+/// Returns whether a lesson quotes a check. A large kind does not try it as a convention: if it concerns many tasks it recurs, and
+/// becomes a standing note.
+fn is_objection(lesson: &Signal) -> bool {
+    lesson
+        .body
+        .text()
+        .is_some_and(|text| text.starts_with(OBJECTION_PREFIX))
 }
