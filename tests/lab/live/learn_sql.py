@@ -182,7 +182,9 @@ def main() -> None:
     )
     training = read_questions(args.questions, "train", database)[: args.train]
     tests = read_questions(args.questions, "test", database)[args.skip :][: args.test]
-    with server(args.models) if args.models else contextlib.nullcontext(args.url) as url:
+    with (
+        server(args.models) if args.models else contextlib.nullcontext(args.url) as url
+    ):
         (directory / "anthill.toml").write_text(CONFIG.format(url=url))
         experiment.answer("a", training, 1, "")
         experiment.anthill("a", "knowledge", "export", "a.bin")
