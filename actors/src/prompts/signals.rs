@@ -76,8 +76,7 @@ fn short_line(text: &str, said: &mut BTreeSet<String>) -> Option<String> {
 
 /// Returns the label of the quotations in [`lines`], if there are any. A role's own template may show them without a heading.
 pub(super) fn quotation_label(order: &WorkOrder, first_turn: &str) -> Option<String> {
-    let lines = lines(order);
-    (lines.contains('“') && first_turn.contains(&lines)).then(|| QUOTATION_LABEL.to_owned())
+    (lines(order).contains('“') && first_turn.contains('“')).then(|| QUOTATION_LABEL.to_owned())
 }
 
 fn words(text: &str) -> impl Iterator<Item = String> {

@@ -128,7 +128,9 @@ pub(super) fn correct(
         let [corrected, good] = [Rating::Bad, Rating::Good]
             .map(|wanted| ratings.iter().filter(|rating| **rating == wanted).count() as u64);
         if console.is_json() {
-            console.document(&json!({ "job_id": job_id, "corrected": corrected, "good": good }))?;
+            let counts =
+                json!({ "job_id": job_id, "corrected": corrected, "good": good, "not_kept": not_kept.len() });
+            console.document(&counts)?;
         } else {
             console.line(format!(
                 "{job_id}: {} corrected, {good} rated good; the next run keeps {} of your answers if they fit the role's contract, and shows them to similar rows",
@@ -272,7 +274,7 @@ impl Corrections {
     ) -> Result<Vec<RowVerdict>, UserError> {
         let mut verdicts = Vec::new();
         for (row, theirs) in self.originals(jobs, job_id).await?.into_iter().zip(&self.answers) {
-            let mut answer = self.correction(&row, theirs)?;
+            let answer = self.correction(&row, theirs)?;
             let rating = answer
                 .as_ref()
                 .map(|_| Rating::Bad)
@@ -280,15 +282,6 @@ impl Corrections {
             let Some((rating, (job_id, task_id))) = rating.zip(row.task) else {
                 continue;
             };
-            if answer
-                .take_if(|answer| lesson_text(None, Some(answer)).is_err())
-                .is_some()
-            {
-                notices::notice(&format!(
-                    "warning: the correction of {} is too long for a lesson, so it is only rated",
-                    words::name(&row.label)
-                ));
-            }
             let mut cells = row.output.iter().zip(&theirs.1[self.identifying.len()..]);
             let has_types = cells.all(|(before, after)| {
                 let is_json = matches!(
@@ -304,7 +297,7 @@ impl Corrections {
                 label: row.label,
                 job_id,
                 verdict: JobVerdict {
-                    answer,
+                    answer: answer.filter(|answer| lesson_text(None, Some(answer)).is_ok()),
                     ..JobVerdict::on_task(task_id, rating)
                 },
             });

@@ -88,7 +88,7 @@ pub(super) async fn teach(place: &Workplace, job_id: JobId) -> Result<String, Us
         return Err(UserError::new(first.code, message));
     }
     Ok(format!(
-        "`--teach` rated {} and taught {}; these rows will reuse them, so measure the gain on other rows",
+        "`--teach` rated {} and taught {}; measure the gain on other rows, since these can reuse them",
         words::counted(rated, "row"),
         words::counted(answers, "right answer")
     ))

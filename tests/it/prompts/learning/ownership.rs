@@ -77,6 +77,11 @@ fn a_correction_that_cannot_be_kept_says_so() {
         ["tea", "gold", "broken"].map(|row| again.contains(&format!(">>>\n{row}"))),
         [false, true, true]
     );
+    let long = format!("text,cents\ntea,2\ngold,{}\nbroken,\n", "9 ".repeat(2000));
+    project.place.write("fixed.csv", long);
+    let corrected = project.place.run(["job", "correct", "b", "fixed.csv", "--json"]);
+    assert_eq!(corrected.stderr().matches("too long").count(), 1);
+    assert_eq!(corrected.json()["not_kept"], 1);
 }
 
 #[test]

@@ -251,8 +251,11 @@ impl Collector {
             .collect();
         let mut links = Vec::new();
         for (job_id, _) in all.iter().filter(|(_, job)| job.is_reflection && job.is_visible) {
-            let Some(spec) = self.arguments.store.spec(*job_id).await? else {
-                continue;
+            let spec = match self.arguments.store.spec(*job_id).await {
+                Ok(Some(spec)) => spec,
+                // One damaged job must not block every erasure.
+                Ok(None) | Err(StoreError::Corrupt { .. }) => continue,
+                Err(error) => return Err(error.into()),
             };
             let sources = spec.params.get("sources").and_then(|sources| sources.as_array());
             let sources = sources
