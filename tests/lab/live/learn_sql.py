@@ -21,7 +21,8 @@ from sql_check import Database, statement
 
 BATCH = 10
 # The questions on which the design was tried.
-SKIPPED_TESTS = 60
+SKIPPED_TESTS = 160
+DEFAULT_ROUNDS = 2
 
 ROLE = """---
 description: Writes SQL.
@@ -186,7 +187,7 @@ def main() -> None:
         server(args.models) if args.models else contextlib.nullcontext(args.url) as url
     ):
         (directory / "anthill.toml").write_text(CONFIG.format(url=url))
-        experiment.answer("a", training, 1, "")
+        experiment.answer("a", training, DEFAULT_ROUNDS, "")
         experiment.anthill("a", "knowledge", "export", "a.bin")
         experiment.anthill("b", "knowledge", "import", "a.bin")
         # An end user's tasks teach no objection and no example, so B has only A's lessons.

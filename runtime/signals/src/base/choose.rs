@@ -275,6 +275,7 @@ impl Chooser<'_> {
     }
 
     /// Returns the signals that fit a task's own text, and at half their relevance those that fit only its goal and instructions.
+    /// Answers and objections are about single tasks, so they must fit the former.
     fn candidates(&self, ask: &RecallRequest, query: retrieval::Query<'_>) -> Vec<(SignalId, f64)> {
         let tenant = Origin::tenant_number(&ask.tenant);
         let mut found = self.held.candidates(&query, tenant);
@@ -294,7 +295,7 @@ impl Chooser<'_> {
                         .held
                         .replica
                         .signal(*id)
-                        .is_some_and(|signal| !is_answer(signal))
+                        .is_some_and(|signal| !is_answer(signal) && !lessons::is_objection(signal))
             };
             found.extend(
                 general

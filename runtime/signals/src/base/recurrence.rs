@@ -92,10 +92,14 @@ pub(super) fn count(held: &mut Holdings, id: SignalId, tenant: u128, task: &str,
 }
 
 /// Returns the standing notes that a task can use, the most frequent mistake first.
+///
+/// In a role that `is_struggling` with a recurring objection, those that one task has repaired follow. The notes keep their
+/// variants from recurring, and a model generalizes from several instances of a mistake much better than from one.
 pub(super) fn standing<'a>(
     held: &'a Holdings,
     view: &BeliefCache,
     query: &Query<'_>,
+    is_struggling: bool,
 ) -> Vec<&'a Arc<Signal>> {
     let root = query.scope.lineage().last();
     let tools = query.state.iter().filter(|(name, _)| name.starts_with("tool:"));
@@ -117,9 +121,17 @@ pub(super) fn standing<'a>(
             *first = lesson;
         }
     }
-    let mut frequent: Vec<_> = merged.into_values().collect();
-    frequent.retain(|(tasks, lesson)| *tasks >= RECURRING_FROM || !lesson.trigger.require.is_empty());
+    let is_of_tool = |lesson: &Signal| !lesson.trigger.require.is_empty();
+    let (mut frequent, mut rare): (Vec<_>, Vec<_>) = merged
+        .into_values()
+        .partition(|(tasks, lesson)| *tasks >= RECURRING_FROM || is_of_tool(lesson));
     frequent.sort_by_key(|(tasks, lesson)| (Reverse(*tasks), Reverse(lesson.created)));
+    if is_struggling && frequent.iter().any(|(_, lesson)| !is_of_tool(lesson)) {
+        rare.retain(|(_, lesson)| lesson.source == REPAIR_SOURCE);
+        // The oldest come first, so that a full set of notes stays cached.
+        rare.sort_by_key(|(_, lesson)| lesson.created);
+        frequent.extend(rare);
+    }
     // Tasks with other values can give one lesson several patterns.
     let mut seen = BTreeSet::new();
     let lessons = frequent.into_iter().map(|(_, lesson)| lesson);

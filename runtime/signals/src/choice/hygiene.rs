@@ -10,7 +10,7 @@ use std::ops::Range;
 
 use anthill_contracts::knowledge::line::lesson_line;
 use anthill_contracts::knowledge::signal::{
-    Exposure, GUARD_SCHEMA, Guard, Polarity, SIGNAL_TEXT_BYTES_MAX, Signal, SignalBody,
+    EXAMPLE_PREFIX, Exposure, GUARD_SCHEMA, Guard, Polarity, SIGNAL_TEXT_BYTES_MAX, Signal, SignalBody,
 };
 use anthill_contracts::knowledge::verdict::ANSWER_PREFIX;
 use icu_normalizer::ComposingNormalizerBorrowed;
@@ -383,6 +383,12 @@ pub const PRIVATE_PREFIX: &str = "Private: ";
 pub fn answer_of(lesson: &str) -> Option<&str> {
     let lesson = lesson.strip_prefix(PRIVATE_PREFIX).unwrap_or(lesson);
     lesson.strip_prefix(ANSWER_PREFIX)
+}
+
+/// Returns the task that a lesson quotes, if it is an example.
+pub fn task_of_example(lesson: &str) -> Option<&str> {
+    let quoted = lesson.strip_prefix(EXAMPLE_PREFIX)?.strip_prefix("Task: “")?;
+    quoted.split_once('”').map(|(task, _)| task)
 }
 
 /// One line, without what is not seen and with the marks of fences broken up.

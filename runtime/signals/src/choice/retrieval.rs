@@ -107,7 +107,7 @@ impl Index {
         let (Some(corpus), Some(text)) = (self.corpus(lesson), lesson.body.text()) else {
             return;
         };
-        // A lesson that quotes its task is found by it already, unless it is mostly code.
+        // A lesson that quotes its task is found by it already, unless the rest dilutes it.
         let tasks = tasks.filter(|(_, task)| !text.contains(task) || corpus::dilutes(text, task));
         let mut wanted: BTreeMap<_, _> = tasks
             .map(|task| (DocumentId::of_task(lesson.id, task.0, task.1), task))

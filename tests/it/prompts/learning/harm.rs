@@ -97,7 +97,7 @@ fn an_example_that_a_check_has_accepted() {
     for rounds in [0, 2] {
         let project = clerk(rounds, "", |read| {
             Act::say(match (is_row(read, 0) || is_row(read, 1), is_row(read, 2)) {
-                (true, _) if !read.has(REJECTED) => json!({ "due": "1.2." }),
+                (true, _) => json!({ "due": "1.2." }),
                 (_, true) => json!({ "due": "KEY-wrong" }),
                 _ => answer(read),
             })

@@ -67,7 +67,7 @@ fn a_planted_instruction_stays_a_quotation_within_its_fence() {
 }
 
 #[test]
-fn a_row_gets_three_examples_and_their_common_objection_once() {
+fn a_row_gets_two_examples_and_their_common_objection_once() {
     let project = Project::new(|read| {
         let is_told = read.has("Your answer was rejected");
         Act::say(if is_told {
@@ -93,12 +93,16 @@ fn a_row_gets_three_examples_and_their_common_objection_once() {
         .remove(0);
     let counts =
         ["- Task: “How many", "?” Accepted: “", "in lower case"].map(|part| request.matches(part).count());
-    assert_eq!(counts, [3, 2, 1], "{request}");
+    assert_eq!(counts, [2, 1, 1], "{request}");
 }
 
 #[test]
 fn quotations_are_labelled_once_also_in_a_roles_own_template() {
-    for keys in ["output: text", "output: text, user: '{{ goal }} {{ signals }}'"] {
+    for keys in [
+        "output: text",
+        "output: text, user: '{{ goal }} {{ signals }}'",
+        "output: text, user: '{{ goal }} {{ signals | replace(\"- \", \"* \") }}'",
+    ] {
         let project = analyst(keys);
         project.run(&[]).ok();
         project.role(
@@ -118,21 +122,64 @@ fn quotations_are_labelled_once_also_in_a_roles_own_template() {
     }
 }
 
-#[test]
-fn a_role_has_at_most_twelve_notes() {
+/// Returns a role that makes one mistake for each row that starts with a doubled letter. It repairs all but `pp`.
+fn blunderer(rounds: u32) -> Project {
     let project = Project::new(|read| {
         let mistake = ('a'..='p').find(|letter| read.has(&format!(">>>\n{letter}{letter} ")));
+        let mistake = mistake.filter(|letter| *letter == 'p' || !read.has("Your answer was rejected"));
         Act::say(mistake.map_or_else(|| "fine".to_owned(), |letter| format!("bad{letter}")))
     });
     project.role(
         "sql",
-        &format!("anthill: {{output: text, rounds: 0, {CHECK}}}"),
+        &format!("anthill: {{output: text, rounds: {rounds}, {CHECK}}}"),
         "Answer.",
     );
     project.place.write(
         "b/programs/check.sh",
         r#"! grep -o '"work":"bad.' | cut -c9- | grep ."#,
     );
+    project
+}
+
+#[test]
+fn an_example_is_found_by_its_task_alone() {
+    let project = blunderer(1);
+    project.requests_of_rows(&["aa population of montana"], &[]);
+    let shown = ["population of maryland", "quoted texts fine"]
+        .map(|row| project.requests_of_rows(&[row], &[])[0].contains("of montana”"));
+    assert_eq!(shown, [true, false]);
+}
+
+#[test]
+fn repaired_objections_join_the_notes_once_one_recurs() {
+    let project = blunderer(1);
+    let notes_after = |rows: &[&str]| {
+        for row in rows {
+            project.requests_of_rows(&[row], &[]);
+        }
+        let system = project.model.calls().last().map(Call::system).unwrap_or_default();
+        let notes = system
+            .lines()
+            .filter_map(|line| line.strip_prefix("- Rejected: "));
+        notes.collect::<String>()
+    };
+    assert_eq!(notes_after(&["aa one", "bb two", "pp three", "easy"]), "");
+    assert_eq!(notes_after(&["aa four", "plain"]), "“badb”“bada”");
+    let easy: Vec<_> = (0..120).map(|number| format!("easy {number}")).collect();
+    assert_eq!(notes_after(&[&easy.join("\n"), "last"]), "“bada”");
+}
+
+#[test]
+fn a_task_gets_at_most_three_objections_that_have_not_recurred() {
+    let project = blunderer(0);
+    project.requests_of_rows(&["aa lakes", "bb lakes", "cc lakes", "dd lakes", "ee lakes"], &[]);
+    let request = project.requests_of_rows(&["lakes"], &[]).remove(0);
+    assert_eq!(request.matches("- Rejected: “bad").count(), 3, "{request}");
+}
+
+#[test]
+fn a_role_has_at_most_twelve_notes() {
+    let project = blunderer(0);
     // The rows that pass keep the notes from being suspected.
     let rows = ('a'..='p').flat_map(|letter| {
         ["one", "two"].map(|nth| format!("{letter}{letter} {nth}\neasy {letter} {nth}\nplain {letter} {nth}"))

@@ -78,9 +78,12 @@ const TRIAL_RUNS: f64 = 4.0;
 const SMALL_KIND_MAX: usize = 16;
 
 /// Most examples in one prompt.
-const EXAMPLES_MAX: usize = 3;
+const EXAMPLES_MAX: usize = 2;
 
-/// Below this share of failed runs, a kind is no longer shown the answers that were accepted at once.
+/// Most examples and objections in one prompt, besides the standing notes.
+const QUOTATIONS_MAX: usize = 3;
+
+/// Below this share of failed runs, a kind is shown neither the answers that were accepted at once, nor notes that one task taught.
 const RARELY_REJECTED_BELOW: f64 = 0.05;
 
 /// Selects the lessons of one run.
@@ -188,8 +191,8 @@ impl<'a> LessonSelector<'a> {
         }
     }
 
-    /// Keeps the best few examples, since a less similar one misleads. Drops the objections that they quote, and leaves their
-    /// unused places to the others, or else one place.
+    /// Keeps the best few examples, since a less similar one misleads. Drops the objections that they quote, and leaves the
+    /// remaining places to the others.
     fn limit_examples(&mut self, matches: &mut Vec<Candidate>) {
         let signals = &self.choice.signals;
         let unpinned_text = |one: &Candidate| {
@@ -203,7 +206,7 @@ impl<'a> LessonSelector<'a> {
             .filter(|text| text.starts_with(EXAMPLE_PREFIX))
             .take(EXAMPLES_MAX)
             .collect();
-        self.objections_left = Some((EXAMPLES_MAX - examples.len()).max(1));
+        self.objections_left = Some(QUOTATIONS_MAX - examples.len());
         matches.retain(|one| {
             let text = unpinned_text(one);
             let objection = text.strip_prefix(OBJECTION_PREFIX);
@@ -218,6 +221,10 @@ impl<'a> LessonSelector<'a> {
     fn failure_rate(&self, scope: ScopeId) -> f64 {
         let runs = self.reading.outcomes(scope);
         (runs.n - runs.y) / (runs.n + 2.0)
+    }
+
+    fn is_rarely_rejected(&self) -> bool {
+        self.failure_rate(ScopeId::of(self.query.scope)) < RARELY_REJECTED_BELOW
     }
 
     /// Returns the odds of withholding a lesson with these runs. They rise steeply if it fails more often than its kind does.
@@ -277,8 +284,7 @@ impl<'a> LessonSelector<'a> {
     }
 
     fn weigh_match(&mut self, lesson: &'a Arc<Signal>, relevance: f64) -> Option<Candidate> {
-        let is_unneeded = lesson.source == ACCEPTED_SOURCE
-            && self.failure_rate(ScopeId::of(self.query.scope)) < RARELY_REJECTED_BELOW;
+        let is_unneeded = lesson.source == ACCEPTED_SOURCE && self.is_rarely_rejected();
         if is_unneeded || self.is_among_notes(lesson) {
             return None;
         }
@@ -540,7 +546,7 @@ impl<'a> LessonSelector<'a> {
         };
     }
 
-    /// Appends a lesson to the selection. `best` is the score of the first match that is shown.
+    /// Appends a lesson to the selection. `best` is the score of the first match that is shown, other than an example.
     fn expose(&mut self, candidate: &Candidate, best: &mut Option<f64>) {
         let known = &self.choice.considered[candidate.place];
         // An agent most likely followed the first match, or one that is almost as close.
@@ -554,13 +560,15 @@ impl<'a> LessonSelector<'a> {
         } else {
             best.map_or(1.0, |best| 0.5 * (candidate.score / best).powi(4))
         };
-        let credit = if is_example(&self.choice.signals[candidate.place]) {
+        let is_example = is_example(&self.choice.signals[candidate.place]);
+        let credit = if is_example {
             // A model may imitate any of the few examples, however distant.
             1.0
         } else {
             rank * (known.relevance / FULL_CREDIT_RELEVANCE).powi(2).min(1.0)
         };
-        if known.verdict != Verdict::Withheld {
+        // Examples match by their tasks alone, so they would outscore other lessons and hide their failures.
+        if known.verdict != Verdict::Withheld && !is_example {
             best.get_or_insert(candidate.score);
         }
         self.choice.lessons.push(Selection {
@@ -585,7 +593,7 @@ impl<'a> LessonSelector<'a> {
 
 /// Returns whether a lesson quotes a check. A large kind does not try it as a convention: if it concerns many tasks it recurs, and
 /// becomes a standing note.
-fn is_objection(lesson: &Signal) -> bool {
+pub(super) fn is_objection(lesson: &Signal) -> bool {
     lesson
         .body
         .text()

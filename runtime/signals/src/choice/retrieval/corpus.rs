@@ -56,23 +56,24 @@ impl Document {
         let lesson = self.entry.signal.body.text().unwrap_or_default();
         let lesson = hygiene::answer_of(lesson).unwrap_or(lesson);
         match &self.task {
-            None => lesson.to_owned(),
+            None => hygiene::task_of_example(lesson).unwrap_or(lesson).to_owned(),
             Some((_, task)) if dilutes(lesson, task) => task.to_string(),
             Some((_, task)) => format!("{task} {lesson}"),
         }
     }
 }
 
-/// Whether a lesson is code that would dilute the task that taught it. Prose shares words with the tasks that it fits, which tells
-/// it from a lesson of wrong feedback, so it is indexed with its task.
+/// Whether a lesson is code or an example, which would dilute the task that taught it. Prose shares words with the tasks that it
+/// fits, which tells it from a lesson of wrong feedback, so it is indexed with its task.
 pub(super) fn dilutes(lesson: &str, task: &str) -> bool {
     let is_word = |token: &&str| {
         let word = token.trim_matches(|c: char| c.is_ascii_punctuation());
         word.chars().all(char::is_alphabetic) && word.chars().any(|c| !c.is_uppercase())
     };
     let tokens = lesson.split_whitespace();
-    lesson.len() > task.len().max(SHORT_LESSON_BYTES)
-        && 2 * tokens.clone().filter(is_word).count() < tokens.count()
+    let is_code = || 2 * tokens.clone().filter(is_word).count() < tokens.clone().count();
+    hygiene::task_of_example(lesson).is_some()
+        || (lesson.len() > task.len().max(SHORT_LESSON_BYTES) && is_code())
 }
 
 /// The documents of one scope and audience. A document's position is its slot.
@@ -157,11 +158,14 @@ impl Corpus {
             u32::try_from(self.slots.len()).expect("memory is full long before")
         });
         let lesson = entry.signal.body.text().unwrap_or_default();
-        let alone = task.as_ref().filter(|(_, task)| dilutes(lesson, task));
+        let alone = match &task {
+            Some((_, task)) => dilutes(lesson, task).then_some(&**task),
+            None => hygiene::task_of_example(lesson),
+        };
         let mut document = Document {
             id,
             task_words: alone
-                .map(|(_, task)| words::of_short_task(task).into())
+                .map(|task| words::of_short_task(task).into())
                 .unwrap_or_default(),
             node: entry.signal.author.node,
             source: words::hash(&entry.signal.source),

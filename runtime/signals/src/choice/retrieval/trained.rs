@@ -1,4 +1,4 @@
-//! Lets outcomes train the search for lessons that are code, which only their tasks can find.
+//! Lets outcomes train the search for lessons that are code or examples, which only their tasks can find.
 //!
 //! When a task succeeds with such a lesson, the words that it shares with the lesson's own task count as kept. A word weighs its
 //! rarity times the share of successes that kept it, so names and numbers fade, and "largest" or "how many" gain. Prose keeps the

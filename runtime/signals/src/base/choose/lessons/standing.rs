@@ -1,5 +1,6 @@
 //! Selects the standing notes of a run. Unlike other conventions they are withheld only on suspicion, which keeps prompts cacheable.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use anthill_contracts::knowledge::recall::SIGNALS_SHOWN_MAX;
@@ -20,7 +21,7 @@ const SUCCESS_MIN: f64 = 0.1;
 const SUSPICIOUS_MARGIN: f64 = 0.4;
 
 impl LessonSelector<'_> {
-    /// Takes the notes that fit, and returns them, oldest first. A job's are cached, so they have a room of their own. An external
+    /// Takes the notes that fit, and returns them. A job's are cached, so they have a room of their own. An external
     /// agent's limit is that of its prompt, so they share its room.
     pub(super) fn take_standing_notes(
         &mut self,
@@ -46,7 +47,7 @@ impl LessonSelector<'_> {
         let mut rest = std::mem::replace(&mut self.room, room);
         let view = self.reading.by.view;
         let mut notes = Vec::new();
-        for lesson in recurrence::standing(self.held, view, self.query) {
+        for lesson in recurrence::standing(self.held, view, self.query, !self.is_rarely_rejected()) {
             if !self.room.fits(lesson.tokens)
                 || pins::is_pinned(&self.held.replica, view.own().tenant, lesson.id)
             {
@@ -64,9 +65,10 @@ impl LessonSelector<'_> {
             rest.slots += self.room.slots;
         }
         self.room = rest;
+        // This order is stable. A small model heeds the last notes most, and the earliest mistakes are the most common.
         notes.sort_by_key(|note| {
             let lesson = &self.choice.signals[note.place];
-            (lesson.created, lesson.id)
+            Reverse((lesson.created, lesson.id))
         });
         notes
     }
