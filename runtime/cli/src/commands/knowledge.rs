@@ -14,7 +14,9 @@ use anthill_contracts::knowledge::external::Pin;
 use anthill_contracts::knowledge::report::{
     KnowledgeStats, RevocationRequest, Revoked, SignalContribution, SignalFilter,
 };
-use anthill_contracts::knowledge::signal::{Polarity, Proposal, SignalBody, SignalState, Trigger};
+use anthill_contracts::knowledge::signal::{
+    EXAMPLE_PREFIX, OBJECTION_PREFIX, Polarity, Proposal, SignalBody, SignalState, Trigger,
+};
 use anthill_contracts::knowledge::usage::KindCost;
 use anthill_contracts::ports::colony::{KnowledgeControl, KnowledgeReads};
 use anthill_contracts::ports::identity::Caller;
@@ -239,9 +241,12 @@ fn says(polarity: Polarity, body: &SignalBody) -> String {
     }
 }
 
-/// What a signal says, as far as a table has room for it.
+/// What a signal says, as far as a table has room for it. The labels for models would take all of that room.
 fn in_cell(said: &str) -> String {
-    words::shortened(said, BODY_CHARS_MAX)
+    let said = said
+        .replacen(EXAMPLE_PREFIX, "", 1)
+        .replacen(OBJECTION_PREFIX, "Rejected: ", 1);
+    words::shortened(&said, BODY_CHARS_MAX)
 }
 
 /// A share of success, 0 to 1. It is estimated as a baseline and a gain, both normally distributed, so the estimate, and more

@@ -16,9 +16,10 @@ use crate::lead::machine::Lookup;
 pub(super) struct Corrections(Arc<Mutex<BTreeMap<TaskId, Vec<u8>>>>);
 
 impl Corrections {
-    /// Keeps the earlier result of a row with its correction applied, if that gives a valid result.
+    /// Keeps the earlier result of a row with its correction applied, if that gives a valid result and the job reuses results.
     pub(super) async fn prepare(&self, ports: &AgentPorts, lookup: &Lookup, memo: &Memo) {
         let correcting = async {
+            lookup.spec.rows.as_ref().filter(|rows| !rows.fresh)?;
             let fields = &lookup.spec.table()?.layout.fields;
             let role = ports.roles.get(lookup.node.role.as_ref()?)?;
             let correction = ports
