@@ -257,6 +257,24 @@ fn a_jobs_task_is_read_whole_and_may_replace_a_lesson_until_the_job_is_erased() 
             .ok()?;
         (deleted == 2).then_some(())
     });
+    let journal = rusqlite::Connection::open(served.place.path(".anthill/journal.db")).expect("it opens");
+    let shift_frames = |by: i64| {
+        wait_for("the journal", || {
+            journal.execute("UPDATE frames SET at = at + ?", [by]).ok()
+        })
+    };
+    shift_frames(1);
+    let beside_damage = served
+        .place
+        .run(["erase", "user", "bob", "--yes", "--json"])
+        .json();
+    assert!(
+        beside_damage["warnings"]
+            .to_string()
+            .contains("cannot be read, so it was not searched"),
+        "{beside_damage}"
+    );
+    shift_frames(-1);
     served.place.run(["erase", "job", &teacher, "--yes"]).ok();
     assert!(
         !json!(signals(&served, "dates"))

@@ -168,7 +168,8 @@ impl Collector {
         let mut all = self.candidates(caller, subject).await?;
         let mut links = Link::all(&*self.arguments.control).await?;
         links.retain(|link| caller.sees(&link.tenant));
-        links.extend(self.unsaved_links(&all, &links).await?);
+        let mut warnings = Vec::new();
+        links.extend(self.unsaved_links(&all, &links, &mut warnings).await?);
         let mut chosen = self.sources(&tenant, subject, &all, &links).await?;
         let is_tenant = matches!(subject, ErasureSubject::Tenant(_));
         let teachers = Teachers {
@@ -217,7 +218,7 @@ impl Collector {
         uploads.extend(named_upload(&tenant, subject));
         let is_erased = |job_id: &JobId| teachers.jobs.as_ref().is_none_or(|jobs| jobs.contains(job_id));
         let receipts = recalls.extract_if(.., is_erased).count();
-        let mut warnings = self.unlinked_tables(&tenant, subject, &jobs, &all).await?;
+        warnings.extend(self.unlinked_tables(&tenant, subject, &jobs, &all).await?);
         recalls.extend(
             all.iter()
                 .filter(|(_, job)| job.is_of_recall)
@@ -244,6 +245,7 @@ impl Collector {
         &self,
         all: &BTreeMap<JobId, Candidate>,
         saved: &[Link],
+        warnings: &mut Vec<String>,
     ) -> Result<Vec<Link>, UserError> {
         let saved: BTreeSet<_> = saved
             .iter()
@@ -251,11 +253,12 @@ impl Collector {
             .collect();
         let mut links = Vec::new();
         for (job_id, _) in all.iter().filter(|(_, job)| job.is_reflection && job.is_visible) {
-            let spec = match self.arguments.store.spec(*job_id).await {
-                Ok(Some(spec)) => spec,
-                // One damaged job must not block every erasure.
-                Ok(None) | Err(StoreError::Corrupt { .. }) => continue,
-                Err(error) => return Err(error.into()),
+            let frame = self.first_frame(*job_id).await?;
+            let Some(spec) = frame.as_ref().and_then(Frame::spec) else {
+                warnings.push(format!(
+                    "the reflection {job_id} cannot be read, so it was not searched: it may quote erased work"
+                ));
+                continue;
             };
             let sources = spec.params.get("sources").and_then(|sources| sources.as_array());
             let sources = sources
@@ -438,8 +441,9 @@ impl Collector {
 
     /// Whether a job of the reflection was given one of these lessons.
     async fn rewrites(&self, job_id: JobId, lessons: &BTreeSet<SignalId>) -> Result<bool, UserError> {
-        let spec = self.arguments.store.spec(job_id).await?;
-        let lists = ["parents", "shown"].map(|name| spec.as_ref()?.params.get(name)?.as_array());
+        let frame = self.first_frame(job_id).await?;
+        let spec = frame.as_ref().and_then(Frame::spec);
+        let lists = ["parents", "shown"].map(|name| spec?.params.get(name)?.as_array());
         let mut ids = lists
             .into_iter()
             .flatten()
