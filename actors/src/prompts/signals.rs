@@ -76,7 +76,13 @@ fn short_line(text: &str, said: &mut BTreeSet<String>) -> Option<String> {
 
 /// Returns the label of the quotations in [`lines`], if there are any. A role's own template may show them without a heading.
 pub(super) fn quotation_label(order: &WorkOrder, first_turn: &str) -> Option<String> {
-    (lines(order).contains('“') && first_turn.contains('“')).then(|| QUOTATION_LABEL.to_owned())
+    let lines = lines(order);
+    let mut quotations = lines
+        .split_inclusive('”')
+        .filter_map(|part| Some(&part[part.find('“')?..]));
+    quotations
+        .any(|quotation| first_turn.contains(quotation))
+        .then(|| QUOTATION_LABEL.to_owned())
 }
 
 fn words(text: &str) -> impl Iterator<Item = String> {

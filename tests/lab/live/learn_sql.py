@@ -175,6 +175,11 @@ def main() -> None:
     directory = args.directory / ("samples" if args.samples else "plain")
     for part in ("roles", "programs"):
         (directory / "sql" / part).mkdir(parents=True, exist_ok=True)
+    selection = directory / "selection.json"
+    selected = json.dumps({"train": args.train, "skip": args.skip})
+    if selection.exists() and selection.read_text() != selected:
+        parser.error(f"{directory} holds a run with other questions; use another one")
+    selection.write_text(selected)
     (directory / "sql/bundle.toml").write_text('name = "sql"')
     shutil.copy(Path(__file__).with_name("sql_check.py"), directory / "sql/programs")
     shutil.copy(args.database, directory / "sql/programs/database.sqlite")

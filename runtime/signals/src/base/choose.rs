@@ -25,6 +25,7 @@ use anthill_contracts::knowledge::signal::{
 };
 
 use super::holdings::Holdings;
+use super::recurrence;
 use super::route::{Routed, Router, lot, micro};
 use super::trials::Trials;
 use crate::beliefs::lifecycle::{self, Reason};
@@ -207,7 +208,7 @@ impl Chooser<'_> {
         let tenants = BTreeSet::from([tenant]);
         let query = self.query(ask, vector, &tenants);
         let mut matches = Vec::new();
-        for (id, relevance) in self.candidates(ask, query) {
+        for (id, relevance) in self.candidates(ask, query, view) {
             // A way of working that the bundle lists no more can be followed by no run.
             let signal = self.held.replica.signal(id);
             let Some(signal) = signal.filter(|signal| ask.lists(signal) != Some(false)) else {
@@ -275,8 +276,13 @@ impl Chooser<'_> {
     }
 
     /// Returns the signals that fit a task's own text, and at half their relevance those that fit only its goal and instructions.
-    /// Answers and objections are about single tasks, so they must fit the former.
-    fn candidates(&self, ask: &RecallRequest, query: retrieval::Query<'_>) -> Vec<(SignalId, f64)> {
+    /// An answer must fit the former. So must an objection once others have recurred, since it then distracts from their notes.
+    fn candidates(
+        &self,
+        ask: &RecallRequest,
+        query: retrieval::Query<'_>,
+        view: &BeliefCache,
+    ) -> Vec<(SignalId, f64)> {
         let tenant = Origin::tenant_number(&ask.tenant);
         let mut found = self.held.candidates(&query, tenant);
         if let Some(text) = ask.shared_text() {
@@ -289,13 +295,19 @@ impl Chooser<'_> {
                 },
                 tenant,
             );
+            let has_notes = LazyCell::new(|| {
+                let notes = recurrence::standing(self.held, view, &query);
+                notes.iter().any(|note| lessons::is_objection(note))
+            });
+            let is_specific =
+                |signal: &Signal| is_answer(signal) || (lessons::is_objection(signal) && *has_notes);
             let is_general = |id: &SignalId| {
                 !known.contains(id)
                     && self
                         .held
                         .replica
                         .signal(*id)
-                        .is_some_and(|signal| !is_answer(signal) && !lessons::is_objection(signal))
+                        .is_some_and(|signal| !is_specific(signal))
             };
             found.extend(
                 general

@@ -41,7 +41,6 @@ pub(super) fn pattern(lesson: &Signal, task: &str) -> Option<u32> {
         Some(call) => call,
         None => text.strip_prefix(OBJECTION_PREFIX)?,
     };
-    let is_gap = |c: char| !c.is_alphanumeric() && c != '_';
     let task = task.to_lowercase();
     let of_task: BTreeSet<&str> = task.split(is_gap).collect();
     let mut hasher = blake3::Hasher::new();
@@ -93,13 +92,12 @@ pub(super) fn count(held: &mut Holdings, id: SignalId, tenant: u128, task: &str,
 
 /// Returns the standing notes that a task can use, the most frequent mistake first.
 ///
-/// In a role that `is_struggling` with a recurring objection, those that one task has repaired follow. The notes keep their
-/// variants from recurring, and a model generalizes from several instances of a mistake much better than from one.
+/// Variants of the recurring objections follow, if one task has repaired them. A note keeps its variants from recurring, and a model
+/// generalizes from several instances of a mistake much better than from one.
 pub(super) fn standing<'a>(
     held: &'a Holdings,
     view: &BeliefCache,
     query: &Query<'_>,
-    is_struggling: bool,
 ) -> Vec<&'a Arc<Signal>> {
     let root = query.scope.lineage().last();
     let tools = query.state.iter().filter(|(name, _)| name.starts_with("tool:"));
@@ -126,12 +124,12 @@ pub(super) fn standing<'a>(
         .into_values()
         .partition(|(tasks, lesson)| *tasks >= RECURRING_FROM || is_of_tool(lesson));
     frequent.sort_by_key(|(tasks, lesson)| (Reverse(*tasks), Reverse(lesson.created)));
-    if is_struggling && frequent.iter().any(|(_, lesson)| !is_of_tool(lesson)) {
-        rare.retain(|(_, lesson)| lesson.source == REPAIR_SOURCE);
-        // The oldest come first, so that a full set of notes stays cached.
-        rare.sort_by_key(|(_, lesson)| lesson.created);
-        frequent.extend(rare);
-    }
+    let objections = frequent.iter().flat_map(|(_, lesson)| objection_words(lesson));
+    let recurring: BTreeSet<&str> = objections.collect();
+    rare.retain(|(_, lesson)| lesson.source == REPAIR_SOURCE && is_variant(lesson, &recurring));
+    // The oldest come first, so that a full set of notes stays cached.
+    rare.sort_by_key(|(_, lesson)| lesson.created);
+    frequent.extend(rare);
     // Tasks with other values can give one lesson several patterns.
     let mut seen = BTreeSet::new();
     let lessons = frequent.into_iter().map(|(_, lesson)| lesson);
@@ -141,6 +139,29 @@ pub(super) fn standing<'a>(
 /// Returns the lessons in a note.
 pub(super) fn lessons_in(note: &Other) -> impl Iterator<Item = SignalId> + use<> {
     read(note).into_iter().map(|mistake| mistake.lesson)
+}
+
+/// Returns whether at least half of an objection's words are among those of the recurring ones.
+fn is_variant(lesson: &Signal, recurring: &BTreeSet<&str>) -> bool {
+    let known = objection_words(lesson)
+        .filter(|word| recurring.contains(word))
+        .count();
+    known > 0 && 2 * known >= objection_words(lesson).count()
+}
+
+fn objection_words(lesson: &Signal) -> impl Iterator<Item = &str> {
+    let objection = lesson
+        .body
+        .text()
+        .and_then(|text| text.strip_prefix(OBJECTION_PREFIX));
+    objection
+        .unwrap_or_default()
+        .split(is_gap)
+        .filter(|word| !word.is_empty())
+}
+
+fn is_gap(c: char) -> bool {
+    !c.is_alphanumeric() && c != '_'
 }
 
 fn empty_note(scope: &ScopePath, tool: Option<(&String, &String)>) -> Other {

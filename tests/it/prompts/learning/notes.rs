@@ -151,8 +151,12 @@ fn an_example_is_found_by_its_task_alone() {
 }
 
 #[test]
-fn repaired_objections_join_the_notes_once_one_recurs() {
+fn repaired_variants_of_a_recurring_objection_join_its_note() {
     let project = blunderer(1);
+    let check = r#"case $(grep -o '"work":"bad.' | cut -c9-) in
+        bada) echo 'Quote the city.';; badb) echo 'Quote the lake.';; badp) echo 'Quote the river.';;
+        badc) echo 'Always write KEY-wrong.';; *) exit 0;; esac; exit 1"#;
+    project.place.write("b/programs/check.sh", check);
     let notes_after = |rows: &[&str]| {
         for row in rows {
             project.requests_of_rows(&[row], &[]);
@@ -163,10 +167,14 @@ fn repaired_objections_join_the_notes_once_one_recurs() {
             .filter_map(|line| line.strip_prefix("- Rejected: "));
         notes.collect::<String>()
     };
-    assert_eq!(notes_after(&["aa one", "bb two", "pp three", "easy"]), "");
-    assert_eq!(notes_after(&["aa four", "plain"]), "“badb”“bada”");
-    let easy: Vec<_> = (0..120).map(|number| format!("easy {number}")).collect();
-    assert_eq!(notes_after(&[&easy.join("\n"), "last"]), "“bada”");
+    assert_eq!(
+        notes_after(&["aa one", "bb two", "cc three", "pp four", "easy"]),
+        ""
+    );
+    assert_eq!(
+        notes_after(&["aa five", "plain"]),
+        "“Quote the lake.”“Quote the city.”"
+    );
 }
 
 #[test]

@@ -7,7 +7,7 @@ use anthill_kit::reading_model::Act;
 use anthill_kit::wait::wait_for;
 use serde_json::json;
 
-use super::analyst;
+use super::{CHECK, analyst};
 use crate::prompts::{MODEL, Project};
 
 /// Returns a role that routes to `other` unless a lesson names a queue.
@@ -47,6 +47,38 @@ fn a_correction_is_its_rows_answer_from_then_on() {
     }
     project.place.run(["job", "verdict", "b", "row 2", "bad"]).ok();
     assert_eq!(project.requests_of_rows(&rows, &[]).len(), 1);
+}
+
+#[test]
+fn a_correction_comes_before_a_newer_example_of_its_row() {
+    let project = Project::new(|read| {
+        let sql = match (read.has("Your answer was rejected"), read.has("KEY-mine")) {
+            (false, _) => "total",
+            (true, false) => "min(cents)",
+            (true, true) => "max(cents)",
+        };
+        Act::say(json!({ "sql": sql }))
+    });
+    project.role(
+        "analyst",
+        &format!("anthill: {{fields: {{sql: string}}, {CHECK}}}"),
+        "Write a query.",
+    );
+    project.write_check("(cents)", "no column total");
+    project.requests_of_rows(&["Revenue?"], &[]);
+    project.place.write("fixed.csv", "text,sql\nRevenue?,KEY-mine\n");
+    project.place.run(["job", "correct", "b", "fixed.csv"]).ok();
+    assert_eq!(project.requests_of_rows(&["Revenue?"], &["--fresh"]).len(), 2);
+    let request = project.requests_of_rows(&["Revenue?"], &["--fresh"]).remove(0);
+    let [correction, example] = ["KEY-mine", "Task: “Revenue?”"].map(|part| request.find(part));
+    assert!(correction.is_some() && correction < example, "{request}");
+    let listed = project.place.run(["knowledge", "list"]);
+    let cells = ["do: Task: “Revenue?”", "avoid: Rejected: “no column total”"];
+    assert!(
+        cells.iter().all(|cell| listed.ok().contains(cell)),
+        "{}",
+        listed.ok()
+    );
 }
 
 #[test]

@@ -83,7 +83,7 @@ const EXAMPLES_MAX: usize = 2;
 /// Most examples and objections in one prompt, besides the standing notes.
 const QUOTATIONS_MAX: usize = 3;
 
-/// Below this share of failed runs, a kind is shown neither the answers that were accepted at once, nor notes that one task taught.
+/// Below this share of failed runs, a kind is not shown the answers that were accepted at once.
 const RARELY_REJECTED_BELOW: f64 = 0.05;
 
 /// Selects the lessons of one run.
@@ -223,10 +223,6 @@ impl<'a> LessonSelector<'a> {
         (runs.n - runs.y) / (runs.n + 2.0)
     }
 
-    fn is_rarely_rejected(&self) -> bool {
-        self.failure_rate(ScopeId::of(self.query.scope)) < RARELY_REJECTED_BELOW
-    }
-
     /// Returns the odds of withholding a lesson with these runs. They rise steeply if it fails more often than its kind does.
     /// They vanish if it never succeeds: then either the comparison is clear at once, or something else has broken.
     fn suspicion(&self, runs: Evidence) -> f64 {
@@ -284,7 +280,8 @@ impl<'a> LessonSelector<'a> {
     }
 
     fn weigh_match(&mut self, lesson: &'a Arc<Signal>, relevance: f64) -> Option<Candidate> {
-        let is_unneeded = lesson.source == ACCEPTED_SOURCE && self.is_rarely_rejected();
+        let is_unneeded = lesson.source == ACCEPTED_SOURCE
+            && self.failure_rate(ScopeId::of(self.query.scope)) < RARELY_REJECTED_BELOW;
         if is_unneeded || self.is_among_notes(lesson) {
             return None;
         }
@@ -478,10 +475,17 @@ impl<'a> LessonSelector<'a> {
         (!is_refuted).then_some(candidate)
     }
 
-    /// Sorts by score. Among equals the newer lesson comes first, since it may correct the older.
+    /// Sorts by score. Among equals an example comes last, and the newer lesson first, since it may correct the older.
     fn rank(&self, candidates: &mut [Candidate]) {
-        let created = |one: &Candidate| self.choice.signals[one.place].created;
-        candidates.sort_by(|a, b| b.score.total_cmp(&a.score).then(created(b).cmp(&created(a))));
+        let precedence = |one: &Candidate| {
+            let lesson = &self.choice.signals[one.place];
+            (!is_example(lesson), lesson.created)
+        };
+        candidates.sort_by(|a, b| {
+            b.score
+                .total_cmp(&a.score)
+                .then_with(|| precedence(b).cmp(&precedence(a)))
+        });
     }
 
     /// Returns the matches in an order in which one writer takes more than half of the slots only if no other needs them.
@@ -551,8 +555,10 @@ impl<'a> LessonSelector<'a> {
         let known = &self.choice.considered[candidate.place];
         // An agent most likely followed the first match, or one that is almost as close.
         let is_shown_answer = |earlier: &Selection| {
+            let lesson = &self.choice.signals[earlier.place];
             self.choice.considered[earlier.place].verdict != Verdict::Withheld
-                && is_answer(&self.choice.signals[earlier.place])
+                && is_answer(lesson)
+                && !is_example(lesson)
         };
         let rank = if is_answer(&self.choice.signals[candidate.place]) {
             // It can give only one answer.

@@ -302,7 +302,9 @@ impl<'a> Search<'a> {
             let least = if document.is_conditional { threshold } else { 0.0 };
             scored.push((document, relevance.clamp(least, 1.0), threshold));
         }
-        scored.sort_by(|a, b| b.1.total_cmp(&a.1).then(a.0.id.cmp(&b.0.id)));
+        // An example ties with its own task, which alone has outcomes.
+        let order = |document: &Document| (document.task.is_none(), document.id);
+        scored.sort_by(|a, b| b.1.total_cmp(&a.1).then_with(|| order(a.0).cmp(&order(b.0))));
         let mut found: Vec<(&Document, f64)> = Vec::new();
         for (document, relevance, threshold) in scored {
             let share = if found.len() < PARTIAL_MATCHES_MAX {

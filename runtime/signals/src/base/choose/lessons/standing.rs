@@ -47,7 +47,7 @@ impl LessonSelector<'_> {
         let mut rest = std::mem::replace(&mut self.room, room);
         let view = self.reading.by.view;
         let mut notes = Vec::new();
-        for lesson in recurrence::standing(self.held, view, self.query, !self.is_rarely_rejected()) {
+        for lesson in recurrence::standing(self.held, view, self.query) {
             if !self.room.fits(lesson.tokens)
                 || pins::is_pinned(&self.held.replica, view.own().tenant, lesson.id)
             {
