@@ -90,6 +90,7 @@ impl AgentState {
             process: Some(process),
             inbox,
             told_lessons: begin.lessons.clone(),
+            told_objections: self.objections(&begin),
             states: Vec::new(),
             stateless: Vec::new(),
             calls: OpenCalls::default(),
@@ -114,6 +115,21 @@ impl AgentState {
             }
             None => self.tell::<Begin>(Some(&begin)),
         }
+    }
+
+    /// Other reasons, such as a stall, can arise within a round, where a changed request would not be replayed.
+    fn objections(&self, begin: &Begin) -> Vec<String> {
+        if self.arguments.ports.roles.is_v1() {
+            return Vec::new();
+        }
+        let reasons = [ReasonCode::CheckRejected, ReasonCode::OpinionRejected];
+        let objections = begin
+            .rejected
+            .iter()
+            .filter(|flaw| reasons.contains(&flaw.reason));
+        objections
+            .map(|flaw| format!("An earlier result of this task was rejected: {}", flaw.detail))
+            .collect()
     }
 
     /// Hands a program that speaks plain text all there is to read, and waits for all that it writes.
@@ -301,6 +317,7 @@ impl AgentState {
             running.is_checked = true;
             // A judge must not read the lessons that its score decides on.
             running.told_lessons.clear();
+            running.told_objections.clear();
         }
         match word {
             Word::Ask(question) => {

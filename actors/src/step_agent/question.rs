@@ -16,6 +16,7 @@ use anthill_contracts::ports::tool::{EffectClass, ToolSpec, is_tool_name};
 use ractor::ActorProcessingErr;
 use serde_json::json;
 
+use super::mismatch::body_of;
 use super::state::{AgentState, Running, Stage};
 use crate::program_loop::Wanted;
 use crate::prompts::history;
@@ -42,7 +43,7 @@ impl AgentState {
 
     pub(super) fn ask_model(
         &mut self,
-        question: Question,
+        mut question: Question,
         conversation: Option<&TurnContext>,
     ) -> Result<(), ActorProcessingErr> {
         if question.prompt.is_none() && question.before.is_empty() {
@@ -58,11 +59,35 @@ impl AgentState {
         let Stage::Running(running) = &self.stage else {
             return Ok(());
         };
-        let mut request = self.request(question, running);
-        if let Some(context) = conversation {
-            history::prepend(context, &self.arguments.ports.roles, &mut request);
+        let wanted_for = |question: Question| {
+            let mut request = self.request(question, running);
+            if let Some(context) = conversation {
+                history::prepend(context, &self.arguments.ports.roles, &mut request);
+            }
+            Wanted::Model(Arc::new(request))
+        };
+        if !question.lessons {
+            return self.want(wanted_for(question));
         }
-        self.want(Wanted::Model(Arc::new(request)))
+        // The task may have begun with an older SDK, which did not ask for lessons.
+        let older = running.machine.has_past().then(|| {
+            wanted_for(Question {
+                lessons: false,
+                ..question.clone()
+            })
+        });
+        for objection in &running.told_objections {
+            if !question.system.contains(objection) {
+                let gap = if question.system.is_empty() { "" } else { "\n\n" };
+                question.system.extend([gap, objection]);
+            }
+        }
+        let wanted = wanted_for(question);
+        let is_recorded = |form: &Wanted| {
+            body_of(form).is_ok_and(|body| running.machine.recorded_body(body.digest()).is_some())
+        };
+        let older = older.filter(|older| is_recorded(older) && !is_recorded(&wanted));
+        self.want(older.unwrap_or(wanted))
     }
 
     pub(super) fn reject_question(&mut self, detail: String) -> Result<(), ActorProcessingErr> {

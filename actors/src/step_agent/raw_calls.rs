@@ -52,6 +52,9 @@ impl AgentState {
             ..asked
         });
         if question.lessons {
+            for objection in &running.told_objections {
+                anthill_endpoint::add_instructions(&mut raw, objection);
+            }
             anthill_endpoint::add_lessons(&mut raw, &running.told_lessons.join("\n"));
         }
         let limited = Question {

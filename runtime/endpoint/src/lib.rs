@@ -35,7 +35,7 @@ pub mod view;
 pub use errors::{CallError, refused};
 pub use live::LiveEvents;
 pub use prompt::ToolUse;
-pub use request::{add_lessons, end_users, latest_prompt, own_items};
+pub use request::{add_instructions, add_lessons, end_users, latest_prompt, own_items};
 pub use stop::StopSequences;
 
 /// The paths of model calls.

@@ -194,7 +194,7 @@ pub fn add_lessons(request: &mut RawRequest, lessons: &str) {
 }
 
 /// Appends a paragraph to a request's system prompt.
-pub(crate) fn add_instructions(request: &mut RawRequest, text: &str) {
+pub fn add_instructions(request: &mut RawRequest, text: &str) {
     let append = |object: &mut Object, name: &str| {
         let mut parts = object.list(name);
         if parts.is_empty() {

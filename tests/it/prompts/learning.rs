@@ -1,7 +1,7 @@
 //! Agents learn from their checks and tools, and what they pass on is limited.
 
 use anthill_kit::cluster::Cluster;
-use anthill_kit::model_server::Protocol;
+use anthill_kit::model_server::{Call, Protocol};
 use anthill_kit::postgres::Postgres;
 use anthill_kit::reading_model::{Act, Reading};
 use serde_json::json;
@@ -141,6 +141,21 @@ fn a_chat_that_learns_and_a_program_do_not_repeat_it_on_a_second_node() {
         });
     }
     assert_eq!(models.iter().map(|model| model.calls().len()).sum::<usize>(), 3);
+}
+
+#[test]
+fn the_model_of_a_program_is_told_why_its_result_was_rejected() {
+    let project = analyst("output: text, run: {program: [sh, programs/ask.sh]}");
+    let program = r#"read -r task; echo '{"ask":{"prompt":"Revenue?","system":"Be brief.","lessons":true}}'
+        read -r reply; case $reply in *cents*) sql=cents;; *) sql=total;; esac; echo "{\"finish\": \"sum($sql)\"}""#;
+    project.place.write("b/programs/ask.sh", program);
+    project.run(&[]).ok();
+    let systems: Vec<_> = project.model.calls().iter().map(Call::system).collect();
+    let objection = "An earlier result of this task was rejected: no column total: use KEY-cents";
+    assert_eq!(
+        systems,
+        ["Be brief.".to_owned(), format!("Be brief.\n\n{objection}")]
+    );
 }
 
 #[test]

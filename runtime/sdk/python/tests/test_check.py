@@ -1,7 +1,7 @@
 """A role's check function."""
 
 import pytest
-from mock_world import until
+from mock_world import approve, until
 
 from anthill import Worker
 
@@ -37,6 +37,32 @@ def test_a_check_scores_each_result_and_its_text_becomes_a_lesson(client, start,
     assert score("Refund the order of a saddle.", learns=True) == 0
     assert "cut to 600 bytes" in caplog.text
     until(lambda: score("Refund the order of a saddle.", learns=True) == 1000)
+
+
+def test_ask_adds_the_lessons_but_replays_a_call_that_an_older_sdk_made_without_them(client, start, submit, world):
+    older_starts = []
+
+    def asker(task, goal) -> str:
+        task.ask(goal, **(older_starts.pop() if older_starts else {}))
+        task.step("pause", lambda: None, effect="ask")
+        return " ".join(task.description["lessons"])
+
+    worker = Worker(waiting_max=0)
+    worker.role("asker", check=lambda _, result: LESSON in result or LESSON)(asker)
+    start(worker)
+
+    def has_lesson(*options):
+        older_starts.extend(options)
+        calls = len(world.log)
+        approve(client, job := submit("asker", "Refund the order of a saddle.", knowledge={"use": True}))
+        result = client.result(job, through_pauses=True)
+        assert len(world.log) == calls + 1
+        return LESSON in result
+
+    until(has_lesson)
+    assert LESSON in str(world.bodies("model0")[-1])
+    until(lambda: has_lesson({"lessons": False}))
+    assert LESSON not in str(world.bodies("model0")[-1])
 
 
 def test_a_check_cannot_change_the_result(client, start, submit):

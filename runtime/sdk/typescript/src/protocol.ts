@@ -43,6 +43,8 @@ export interface TaskInfo {
 export interface Question {
   prompt?: string;
   system?: string;
+  /** Whether the model is told the task's lessons, and why its last result was rejected. Default: true. */
+  lessons?: boolean;
   /** A JSON Schema for the reply's text. */
   schema?: object;
   images?: { media_type: string; data: string }[];

@@ -110,7 +110,7 @@ export class Task {
   /** Calls the task's model. */
   ask(question: string | Question): Promise<Reply> {
     const ask = typeof question === "string" ? { prompt: question } : question;
-    return this.#run.call(async () => (await this.#run.send<{ reply: Reply }>({ ask: { ...ask, within: this.#run.key() } })).reply);
+    return this.#run.call(async () => (await this.#run.send<{ reply: Reply }>({ ask: { lessons: true, ...ask, within: this.#run.key() } })).reply);
   }
 
   /** Calls a tool that the role lists in its bundle. */

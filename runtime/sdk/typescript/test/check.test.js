@@ -35,6 +35,15 @@ describe("a role's check", { concurrency: 4 }, () => {
     await until(async () => (await outcomeOf("learns"))[1] === 1);
   });
 
+  it("gives its lesson to the model of `ask`", async (t) => {
+    const lesson = "Name the customer in each reply.";
+    await world.serve(t, "tells", async (task) => (await task.ask("told")).text, { check: () => lesson });
+    await until(async () => {
+      await outcomeOf("tells");
+      return JSON.stringify(world.mock.log("told").at(-1).body).includes(lesson);
+    });
+  });
+
   it("has its model calls booked and replayed", async (t) => {
     let starts = 0;
     async function check(input, _, task) {

@@ -85,7 +85,11 @@ class Task(_BaseTask):
         return Step(self._run, name, args or {}, effect, key, reason).run(lambda args: function(**args)).value()
 
     def ask(self, prompt: str | None = None, **fields: Any) -> Reply:
-        """Calls the task's model. `fields` are those of the protocol's `ask`, such as `system`, `before`, `tools`."""
+        """Calls the task's model. `fields` are those of the protocol's `ask`, such as `system`, `before`, `tools`.
+
+        Unless `lessons=False`, the model is also told the task's lessons, and why its last result was rejected.
+        """
+        fields.setdefault("lessons", True)
         reply = self._run.send({"ask": present(prompt=prompt, within=path() or None, **fields)})["reply"]
         return Reply(reply["text"], reply["whole"], reply.get("calls", []), reply["tokens"])
 
