@@ -197,6 +197,19 @@ fn a_role_has_at_most_twelve_notes() {
     project.requests_of_rows(&["last"], &[]);
     let system = project.model.calls().last().map(Call::system).unwrap_or_default();
     assert_eq!(system.matches("- Rejected: “bad").count(), 12, "{system}");
+    // If each note had this share of audits, 2% of the prompts would be unchanged, not 75%.
+    project.model.configure(
+        &project.place,
+        Protocol::Openai,
+        "[knowledge]\naudit_share = 0.28",
+    );
+    let rows: Vec<_> = (0..40).map(|number| format!("late {number}")).collect();
+    let requests = project.requests_of_rows(&[&rows.join("\n")], &[]);
+    let unchanged = requests
+        .iter()
+        .filter(|request| request.contains(&system))
+        .count();
+    assert!(unchanged >= 12, "{unchanged}");
 }
 
 #[test]

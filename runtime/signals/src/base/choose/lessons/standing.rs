@@ -20,6 +20,9 @@ const RECENT_RUNS_MIN: f64 = 2.4;
 const SUCCESS_MIN: f64 = 0.1;
 const SUSPICIOUS_MARGIN: f64 = 0.4;
 
+/// A withheld note changes the cached prompt, so this many notes share the audits of one lesson.
+const NOTES_PER_AUDIT: f64 = 12.0;
+
 impl LessonSelector<'_> {
     /// Takes the notes that fit, and returns them. A job's are cached, so they have a room of their own. An external
     /// agent's limit is that of its prompt, so they share its room.
@@ -97,7 +100,7 @@ impl LessonSelector<'_> {
         let is_suspect = contrast.recent.n >= RECENT_RUNS_MIN && contrast.recent.mean() < Some(least);
         let withheld = contrast.withheld_share(f64::from(is_suspect), 0.0, params);
         Some(Candidate {
-            propensity: note.propensity.min(1.0 - withheld),
+            propensity: 1.0 - withheld.max(params.audit_share / NOTES_PER_AUDIT),
             priority: Priority::Likely,
             ..note
         })
