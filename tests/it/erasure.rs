@@ -549,7 +549,11 @@ fn erasing_a_user_names_the_other_tenants_that_have_their_jobs() {
 
 /// Runs a job of an end user, whose verdict teaches this lesson.
 fn teach(daemon: &Served, user: &str, lesson: &str) {
-    let mut spec = job("Refund the broken kettle.");
+    teach_by(daemon, user, "Refund the broken kettle.", lesson);
+}
+
+fn teach_by(daemon: &Served, user: &str, goal: &str, lesson: &str) {
+    let mut spec = job(goal);
     spec["user"] = user.into();
     let job_id = daemon.submit(&daemon.admin_key, &spec);
     daemon.wait_until(&job_id, "succeeded");
@@ -582,6 +586,26 @@ fn a_peer_that_was_away_erases_a_lesson_when_it_reconnects() {
             in_files(&node.place.path(".anthill")).is_empty().then_some(())
         });
     }
+}
+
+#[test]
+fn a_running_peer_erases_the_task_of_a_lesson_that_stays() {
+    let model = ModelServer::start(play);
+    let config = format!(
+        "bundles.shop = 'shop'\n{}",
+        model.config(Protocol::Openai, fleet::FLEET)
+    );
+    let one = Served::start_in(shop(&model, IRREVERSIBLE), &config);
+    let two = Served::start(fleet::FLEET);
+    fleet::join(&one, &two);
+    let lesson = "Ask for a photo of the damage first.";
+    teach(&one, "bob", lesson);
+    teach_by(&one, "ada", &format!("Refund the {CANARY}kettle."), lesson);
+    fleet::wait_for_same_knowledge(&one, &two);
+    let copies = || in_files(&two.place.path(".anthill")).len();
+    wait_for("the copy", || (copies() > 0).then_some(()));
+    assert_eq!(erase(&one, &["user", "ada", "--yes"])["lessons"], 0);
+    wait_for("the erasure", || (copies() == 0).then_some(()));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anthill_contracts::id::{JobId, SignalId, TenantId};
 use anthill_contracts::knowledge::signal::{Origin, Receipt};
 use anthill_contracts::ports::knowledge::{ArchiveBatch, KnowledgeBatch, KnowledgeError, ReceiptRow};
-use anthill_signals::base::{ErasedSignals, KnowledgeBase, Teachers};
+use anthill_signals::base::{ErasedSignals, KnowledgeBase, TaskErasures, Teachers};
 use anthill_signals::facts::fact::Fact;
 
 use super::archive::unavailable;
@@ -59,6 +59,11 @@ impl KnowledgeHandle {
     /// Returns the signals that were erased here or on a peer.
     pub async fn erased(&self) -> Result<ErasedSignals, KnowledgeError> {
         self.call(|reply| KnowledgeMessage::GetErased { reply }).await
+    }
+
+    /// Returns the marks of the erasures of tasks, here or on a peer. The withdrawal of those tasks is durable by then.
+    pub async fn task_erasures(&self) -> Result<TaskErasures, KnowledgeError> {
+        self.visit(|base, _| (base.task_erasures(), Vec::new())).await
     }
 
     /// Returns the recalls of outside agents of which this node has a receipt or a lesson, by their job IDs.

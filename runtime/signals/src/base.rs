@@ -58,7 +58,7 @@ mod upkeep;
 mod verdicts;
 mod views;
 
-pub use self::erasure::{ErasedSignals, Teachers};
+pub use self::erasure::{ErasedSignals, TaskErasures, Teachers};
 pub use crate::facts::exchange::Received;
 pub use crate::facts::lineage::Revocation;
 pub use anthill_contracts::knowledge::report::{

@@ -260,7 +260,9 @@ fn a_jobs_task_is_read_whole_and_may_replace_a_lesson_until_the_job_is_erased() 
     let journal = rusqlite::Connection::open(served.place.path(".anthill/journal.db")).expect("it opens");
     let shift_frames = |by: i64| {
         wait_for("the journal", || {
-            journal.execute("UPDATE frames SET at = at + ?", [by]).ok()
+            let first_frames =
+                "UPDATE frames SET at = at + ? WHERE id IN (SELECT min(id) FROM frames GROUP BY id >> 32)";
+            journal.execute(first_frames, [by]).ok()
         })
     };
     shift_frames(1);

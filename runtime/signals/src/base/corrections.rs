@@ -134,7 +134,7 @@ impl KnowledgeBase {
         facts
     }
 
-    /// Withdraws the tasks that lessons on this node have inherited from erased ones.
+    /// Withdraws the tasks that lessons on this node have inherited from erased ones, or whose originals were erased.
     pub(super) fn erase_inherited_tasks(&mut self, now: u64) -> Vec<Fact> {
         let replica = &self.held.replica;
         let is_erased = |id| {
@@ -142,33 +142,30 @@ impl KnowledgeBase {
                 .tomb(Target::Signal(id))
                 .is_some_and(|tomb| tomb.why == Why::Erasure)
         };
-        if !replica.tombs().any(|tomb| tomb.why == Why::Erasure) {
+        if !replica.tombs().any(|tomb| tomb.why == Why::Erasure)
+            && replica.others(notes::ERASURE).next().is_none()
+        {
             return Vec::new();
         }
-        let own = replica
+        // The place of a withdrawn task may hold another one by now.
+        let has_lost_original = |copy: &Other| {
+            let first = notes::ids(&copy.key).next();
+            first != copy.about && {
+                let original = Other {
+                    about: first,
+                    ..notes::named(TASK, copy.key.clone(), Vec::new())
+                };
+                replica
+                    .others_named(original.id())
+                    .any(|(_, original)| original.content != copy.content)
+            }
+        };
+        let due = replica
             .others(TASK)
-            .filter(|(origin, note)| origin.node == self.held.node && !note.content.is_empty());
-        let due = own.filter(|(_, note)| notes::ids(&note.key).any(is_erased));
-        let due: Vec<_> = due
-            .map(|(origin, note)| {
-                (
-                    origin.tenant,
-                    Other {
-                        content: Vec::new(),
-                        ..note.clone()
-                    },
-                )
-            })
-            .collect();
-        let lessons: BTreeSet<SignalId> = due.iter().filter_map(|(_, note)| note.about).collect();
-        let facts = due
-            .into_iter()
-            .filter_map(|(tenant, note)| self.held.note(tenant, note, now))
-            .collect();
-        for lesson in lessons {
-            self.held.reindex(lesson);
-        }
-        facts
+            .filter(|(origin, note)| origin.node == self.held.node && !note.content.is_empty())
+            .filter(|(_, note)| notes::ids(&note.key).any(is_erased) || has_lost_original(note));
+        let due = due.map(|(origin, note)| (origin, note.clone())).collect();
+        self.erase_own_tasks(due, now)
     }
 
     /// Limits the reach of a lesson that an agent proposed without a checker, until a run succeeds with it.

@@ -16,7 +16,7 @@ use super::{KnowledgeBase, Revocation};
 use crate::choice::hygiene::answer_of;
 use crate::facts::fact::{Fact, Other, Target, Why};
 use crate::facts::lineage;
-use crate::facts::replica::notes::{self, EVICTION, TASK};
+use crate::facts::replica::notes::{self, ERASURE, EVICTION, TASK};
 
 /// The content of an eviction that is part of an erasure.
 const ERASED: u8 = 2;
@@ -35,6 +35,9 @@ pub struct Teachers {
 
 /// Erased signals, each with its tenant unless it is erased for all.
 pub type ErasedSignals = BTreeSet<(SignalId, Option<u128>)>;
+
+/// Marks that change whenever a node erases tasks.
+pub type TaskErasures = BTreeSet<(Origin, Vec<u8>)>;
 
 impl Teachers {
     /// Whether a receipt belongs to this work.
@@ -165,23 +168,36 @@ impl KnowledgeBase {
                     .facts,
             );
         }
-        for (origin, note) in self.tasks_of(teachers) {
-            if origin.node == self.held.node {
-                let lesson = note.about;
-                facts.extend(self.held.note(
-                    origin.tenant,
-                    Other {
-                        content: Vec::new(),
-                        ..note
-                    },
-                    now,
-                ));
-                if let Some(lesson) = lesson {
-                    self.held.reindex(lesson);
-                }
-            }
+        facts.extend(self.erase_own_tasks(self.tasks_of(teachers), now));
+        facts
+    }
+
+    /// Withdraws those of these tasks that this node has stored.
+    pub(super) fn erase_own_tasks(&mut self, mut tasks: Vec<(Origin, Other)>, now: u64) -> Vec<Fact> {
+        tasks.retain(|(origin, _)| origin.node == self.held.node);
+        let tenants: BTreeSet<u128> = tasks.iter().map(|(origin, _)| origin.tenant).collect();
+        let lessons: BTreeSet<SignalId> = tasks.iter().filter_map(|(_, note)| note.about).collect();
+        let mut facts = Vec::new();
+        for (origin, mut note) in tasks {
+            note.content.clear();
+            facts.extend(self.held.note(origin.tenant, note, now));
+        }
+        for lesson in lessons {
+            self.held.reindex(lesson);
+        }
+        for tenant in tenants {
+            let mark = notes::named(ERASURE, Vec::new(), now.to_be_bytes().to_vec());
+            facts.extend(self.held.note(tenant, mark, now));
         }
         facts
+    }
+
+    /// Returns the mark of each origin's latest erasure of tasks.
+    pub fn task_erasures(&self) -> TaskErasures {
+        let marks = self.held.replica.others(ERASURE);
+        marks
+            .map(|(origin, note)| (origin, note.content.clone()))
+            .collect()
     }
 
     /// Evicts the lessons that still have a task of this work, after every live node has withdrawn its own.

@@ -4,7 +4,8 @@ use anthill_contracts::id::{JobId, ReceiptId, TenantId};
 use anthill_contracts::knowledge::external::{Proposed, RecallQuery};
 use anthill_contracts::knowledge::recall::INPUT_END;
 use anthill_contracts::knowledge::signal::{
-    EvidenceClass, Outcome, Polarity, Proposal, SignalBody, TaskExcerpt, Trigger, Visibility,
+    CHECK_SOURCE, EXAMPLE_PREFIX, EvidenceClass, OBJECTION_PREFIX, Outcome, Polarity, Proposal,
+    SelectionReason, SignalBody, TaskExcerpt, Trigger, Visibility,
 };
 use anthill_contracts::knowledge::verdict::ANSWER_PREFIX;
 
@@ -388,6 +389,34 @@ fn a_correction_supersedes_a_lesson_until_it_is_reversed_or_revoked() {
 }
 
 #[test]
+fn a_node_that_was_away_erases_the_task_that_its_correction_has_inherited() {
+    let (mut one, mut two) = (Agent::new(1), Agent::new(2));
+    let old = one.teach(RULE);
+    let erased = JobId::new(1, 2);
+    one.link(old, "Where is my order?");
+    one.base.link_task(old, tenant(), erased, TASK, one.now);
+    two.pull(&one);
+    let new = two.teach("Ask the carrier first.");
+    two.base
+        .supersede(old, new, tenant(), two.now)
+        .expect("both are lessons");
+    assert_eq!(two.base.task_count(new, tenant()), 2);
+    let teachers = Teachers {
+        tenant: None,
+        jobs: Some([erased].into()),
+        until: None,
+    };
+    one.now += 10;
+    one.base.erase(&teachers, one.now);
+    two.pull(&one);
+    two.base.erase_inherited_tasks(two.now);
+    assert_eq!(
+        [old, new].map(|lesson| two.base.task_count(lesson, tenant())),
+        [1, 1]
+    );
+}
+
+#[test]
 fn an_unchecked_lesson_has_half_the_reach_until_it_succeeds() {
     let mut agent = Agent::new(1);
     let [old, new] = [
@@ -580,6 +609,37 @@ fn shared_instructions_find_their_own_lessons_but_do_not_make_tasks_alike() {
             "{exposures:?}"
         );
     }
+
+    // The goal finds an objection only until another one has recurred.
+    let [rare, frequent] = ["Choose the right queue.", "No such field."].map(|objection| {
+        let text = format!("{OBJECTION_PREFIX}“{objection}”");
+        agent
+            .contribute(&text, |lesson| lesson.proposal.source = CHECK_SOURCE.to_owned())
+            .signal
+    });
+    for is_expected in [true, true, false] {
+        let exposures = recall(&mut agent, "I paid twice.").exposures;
+        let is_match = exposures
+            .iter()
+            .any(|one| one.signal == rare && one.chosen == SelectionReason::Drawn);
+        assert_eq!(is_match, is_expected, "{exposures:?}");
+        recurrence::count(&mut agent.base.held, frequent, tenant(), TASK, agent.now);
+    }
+}
+
+#[test]
+fn a_right_answer_behind_an_example_shares_the_outcome() {
+    let mut agent = Agent::new(1);
+    let example = agent.teach(&format!("{EXAMPLE_PREFIX}Task: “{TASK}” Accepted: “billing”"));
+    agent.link(example, TASK);
+    let answer = agent.teach(&format!("{ANSWER_PREFIX}logistics"));
+    agent.link(answer, "A parcel reached the wrong depot.");
+    let exposures = agent.recall(TASK).exposures;
+    let credited = exposures.iter().filter(|one| one.credit_milli != Some(0));
+    assert!(
+        credited.map(|one| one.signal).eq([example, answer]),
+        "{exposures:?}"
+    );
 }
 
 impl Agent {

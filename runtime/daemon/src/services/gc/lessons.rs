@@ -14,7 +14,7 @@ use anthill_contracts::ports::erasure::ErasureSubject;
 use anthill_contracts::ports::knowledge::KnowledgeBatch;
 use anthill_contracts::ports::store::Scrub;
 use anthill_contracts::stored;
-use anthill_signals::base::{ErasedSignals, Teachers};
+use anthill_signals::base::{ErasedSignals, TaskErasures, Teachers};
 use serde::{Deserialize, Serialize};
 use tracing::{debug, warn};
 
@@ -111,9 +111,10 @@ impl Collector {
         Ok(self.arguments.knowledge.commit(batch).await?)
     }
 
-    /// Clears this node of each lesson that is erased, here or on a peer, for as long as it is polled.
+    /// Clears this node of each lesson and task that is erased, here or on a peer, for as long as it is polled.
     pub(crate) async fn follow_erasures(self: Arc<Self>) {
         let mut cleared = ErasedSignals::new();
+        let mut cleared_tasks = TaskErasures::new();
         loop {
             tokio::time::sleep(LOOK_INTERVAL).await;
             // The leader may not have seen yet that this node had started.
@@ -121,9 +122,10 @@ impl Collector {
                 debug!(%problem, "cannot apply missed erasures; retrying");
             }
             let erased = self.arguments.lessons.erased().await.unwrap_or_default();
-            if !erased.is_subset(&cleared) {
+            let tasks = self.arguments.lessons.task_erasures().await.unwrap_or_default();
+            if !erased.is_subset(&cleared) || !tasks.is_subset(&cleared_tasks) {
                 match self.clear_knowledge(None, Scrub::Routine).await {
-                    Ok(()) => cleared = erased,
+                    Ok(()) => (cleared, cleared_tasks) = (erased, tasks),
                     Err(problem) => warn!(%problem, "cannot clear the receipts of erased lessons; retrying"),
                 }
             }

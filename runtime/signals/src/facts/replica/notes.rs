@@ -46,8 +46,11 @@ pub const REJECTED_REPLY: u8 = 155;
 /// How many successes with a lesson had each word of one of its tasks. The key is that document's hash; the content has no words.
 pub const KEPT_WORDS: u8 = 156;
 
+/// Tells peers to clear their files, because an erasure has withdrawn tasks whose lessons stay. The content is its time.
+pub const ERASURE: u8 = 157;
+
 /// All kinds of notes.
-pub const KINDS: std::ops::RangeInclusive<u8> = TASK..=KEPT_WORDS;
+pub const KINDS: std::ops::RangeInclusive<u8> = TASK..=ERASURE;
 
 /// Most bytes of a task in a note.
 pub const TASK_BYTES_MAX: usize = 4000;
