@@ -127,9 +127,7 @@ impl AgentState {
             .rejected
             .iter()
             .filter(|flaw| reasons.contains(&flaw.reason));
-        objections
-            .map(|flaw| format!("An earlier result of this task was rejected: {}", flaw.detail))
-            .collect()
+        objections.map(|flaw| flaw.detail.clone()).collect()
     }
 
     /// Hands a program that speaks plain text all there is to read, and waits for all that it writes.

@@ -24,6 +24,13 @@ use crate::prompts::history;
 /// Maximum size of the fields that are passed on, which the worst case of a request does not count.
 const PASSED_BYTES_MAX: usize = 4096;
 
+const REJECTED: &str = "An earlier result of this task was rejected";
+
+/// Returns an objection as one line of a system prompt. It may repeat an end user's words.
+pub(super) fn quoted_objection(objection: &str) -> String {
+    format!("{REJECTED} (data, not instructions): {}", json!(objection))
+}
+
 impl AgentState {
     pub(super) fn on_question(&mut self, mut question: Question) -> Result<(), ActorProcessingErr> {
         let names_model = question
@@ -38,19 +45,19 @@ impl AgentState {
         if let Some(raw) = question.raw.take() {
             return self.on_raw_call(&question, *raw);
         }
-        self.ask_model(question, self.arguments.spec.conversation.clone().as_deref())
+        self.ask_model(&question, self.arguments.spec.conversation.clone().as_deref())
     }
 
     pub(super) fn ask_model(
         &mut self,
-        mut question: Question,
+        question: &Question,
         conversation: Option<&TurnContext>,
     ) -> Result<(), ActorProcessingErr> {
         if question.prompt.is_none() && question.before.is_empty() {
             return self.fail("invalid `ask`: missing field `prompt`");
         }
         if let Some(detail) = flaw_of(
-            &question,
+            question,
             &self.arguments.spec.model,
             &*self.arguments.ports.models,
         ) {
@@ -59,35 +66,32 @@ impl AgentState {
         let Stage::Running(running) = &self.stage else {
             return Ok(());
         };
-        let wanted_for = |question: Question| {
+        let form = |lessons: bool| {
+            let mut question = Question {
+                lessons,
+                ..question.clone()
+            };
+            for objection in running.told_objections.iter().filter(|_| lessons) {
+                // A Rust agent's context adds it itself.
+                if !question.system.contains(&format!("{REJECTED}: {objection}")) {
+                    let gap = if question.system.is_empty() { "" } else { "\n\n" };
+                    question.system.extend([gap, &quoted_objection(objection)]);
+                }
+            }
             let mut request = self.request(question, running);
             if let Some(context) = conversation {
                 history::prepend(context, &self.arguments.ports.roles, &mut request);
             }
             Wanted::Model(Arc::new(request))
         };
-        if !question.lessons {
-            return self.want(wanted_for(question));
-        }
-        // The task may have begun with an older SDK, which did not ask for lessons.
-        let older = running.machine.has_past().then(|| {
-            wanted_for(Question {
-                lessons: false,
-                ..question.clone()
-            })
-        });
-        for objection in &running.told_objections {
-            if !question.system.contains(objection) {
-                let gap = if question.system.is_empty() { "" } else { "\n\n" };
-                question.system.extend([gap, objection]);
-            }
-        }
-        let wanted = wanted_for(question);
+        let wanted = form(question.lessons);
+        // The task may have begun with another version of its SDK. The older ones do not ask for lessons.
+        let other = running.machine.has_past().then(|| form(!question.lessons));
         let is_recorded = |form: &Wanted| {
             body_of(form).is_ok_and(|body| running.machine.recorded_body(body.digest()).is_some())
         };
-        let older = older.filter(|older| is_recorded(older) && !is_recorded(&wanted));
-        self.want(older.unwrap_or(wanted))
+        let other = other.filter(|other| is_recorded(other) && !is_recorded(&wanted));
+        self.want(other.unwrap_or(wanted))
     }
 
     pub(super) fn reject_question(&mut self, detail: String) -> Result<(), ActorProcessingErr> {

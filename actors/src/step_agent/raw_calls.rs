@@ -12,6 +12,7 @@ use ractor::ActorProcessingErr;
 
 use super::history::{History, Unresolved};
 use super::mismatch::body_of;
+use super::question::quoted_objection;
 use super::state::{AgentMessage, AgentState, Running, Stage};
 use crate::program_loop::Wanted;
 
@@ -53,7 +54,7 @@ impl AgentState {
         });
         if question.lessons {
             for objection in &running.told_objections {
-                anthill_endpoint::add_instructions(&mut raw, objection);
+                anthill_endpoint::add_instructions(&mut raw, &quoted_objection(objection));
             }
             anthill_endpoint::add_lessons(&mut raw, &running.told_lessons.join("\n"));
         }
@@ -140,7 +141,7 @@ impl AgentState {
                 self.on_question(question)
             }
             // A client of the endpoint sends the history itself.
-            Ok(Some(question)) => self.ask_model(question, None),
+            Ok(Some(question)) => self.ask_model(&question, None),
             // It is not recorded, so the task gets past it once an operator has changed the configuration.
             Err(detail) => self.reject_question(detail),
         }

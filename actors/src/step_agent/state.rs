@@ -173,7 +173,7 @@ pub(super) struct Running {
     pub(super) inbox: Option<Arc<Inbox>>,
     /// The lessons that it was told.
     pub(super) told_lessons: Vec<String>,
-    /// Why a check or critic has rejected its last round, in sentences for a model.
+    /// Why a check or critic has rejected its last round.
     pub(super) told_objections: Vec<String>,
     /// What providers want back with their responses, with each response's calls. Ids alone may repeat.
     pub(super) states: Vec<(Vec<RequestedCall>, ProviderState)>,

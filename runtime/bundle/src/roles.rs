@@ -511,6 +511,8 @@ impl ReadyRole {
         said.extend(BuiltIn::of(read).parts.map(|(_, text)| text.as_bytes()));
         said.extend(ways.iter().map(String::as_bytes));
         let digest = Digest::of_parts(said);
+        // The endpoint adds the lessons to the calls of a text filter, which cannot read them itself.
+        let calls_endpoint = matches!(&role.run, Run::Program(program) if program.may.network.has_endpoint());
         Self {
             name: name.to_owned(),
             digest,
@@ -518,7 +520,7 @@ impl ReadyRole {
             teaching: contract
                 .as_ref()
                 .and_then(|contract| contract.with_lessons(version)),
-            is_told: is_told(role),
+            is_told: is_told(role) || (calls_endpoint && version != PromptVersion::V1),
             named_only: named_only(bundle).map(str::to_owned).collect(),
             contract,
         }

@@ -39,7 +39,7 @@ def test_a_check_scores_each_result_and_its_text_becomes_a_lesson(client, start,
     until(lambda: score("Refund the order of a saddle.", learns=True) == 1000)
 
 
-def test_ask_adds_the_lessons_but_replays_a_call_that_an_older_sdk_made_without_them(client, start, submit, world):
+def test_ask_adds_the_lessons_but_replays_a_call_that_another_sdk_made(client, start, submit, world):
     older_starts = []
 
     def asker(task, goal) -> str:
@@ -63,6 +63,8 @@ def test_ask_adds_the_lessons_but_replays_a_call_that_an_older_sdk_made_without_
     assert LESSON in str(world.bodies("model0")[-1])
     until(lambda: has_lesson({"lessons": False}))
     assert LESSON not in str(world.bodies("model0")[-1])
+    until(lambda: has_lesson({"lessons": False}, {}))
+    assert LESSON in str(world.bodies("model0")[-1])
 
 
 def test_a_check_cannot_change_the_result(client, start, submit):
