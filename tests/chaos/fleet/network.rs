@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::future::pending;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,6 +14,7 @@ use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
 use anthill_contracts::ports::clock::{Clock as _, SystemClock};
+use futures::FutureExt as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -29,7 +31,7 @@ const CONNECTIONS: &str = "/proc/net/tcp";
 pub(crate) type Way = (usize, usize);
 
 /// What is wrong with the network now.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Faults {
     /// Where nothing comes through.
     silent: BTreeSet<Way>,
@@ -163,9 +165,12 @@ async fn accept(listener: TcpListener, place: usize, shared: Arc<Shared>) {
 
 /// Carries one connection both ways until either end closes it.
 async fn carry(stream: TcpStream, (from, to): (SocketAddr, usize), shared: Arc<Shared>) -> io::Result<()> {
+    // On a busy machine this takes longer than a handshake may, so messages wait for it only during a fault.
     let by = shared
         .node_behind([from.port(), stream.local_addr()?.port()])
-        .await;
+        .shared();
+    let there = by.clone().map(|by| Some((by?, to))).shared();
+    let back = by.clone().map(|by| Some((to, by?))).shared();
     let node = TcpStream::connect(shared.nodes[to]).await?;
     for end in [&stream, &node] {
         end.set_nodelay(true)?;
@@ -173,8 +178,9 @@ async fn carry(stream: TcpStream, (from, to): (SocketAddr, usize), shared: Arc<S
     let (asked, answering) = stream.into_split();
     let (answered, asking) = node.into_split();
     tokio::select! {
-        ended = pass(asked, asking, (&shared, by.map(|by| (by, to)))) => ended,
-        ended = pass(answered, answering, (&shared, by.map(|by| (to, by)))) => ended,
+        ended = pass(asked, asking, (&shared, there)) => ended,
+        ended = pass(answered, answering, (&shared, back)) => ended,
+        never = by.then(|_| pending()) => never,
     }
 }
 
@@ -182,7 +188,7 @@ async fn carry(stream: TcpStream, (from, to): (SocketAddr, usize), shared: Arc<S
 async fn pass(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
-    (shared, way): (&Shared, Option<Way>),
+    (shared, way): (&Shared, impl Future<Output = Option<Way>> + Clone),
 ) -> io::Result<()> {
     let mut faults = shared.faults.subscribe();
     let mut window = vec![0; WINDOW_BYTES];
@@ -191,7 +197,8 @@ async fn pass(
         if length == 0 {
             return Ok(());
         }
-        if let Some(way) = way {
+        let is_disturbed = *faults.borrow() != Faults::default();
+        if is_disturbed && let Some(way) = way.clone().await {
             let is_open = |now: &Faults| !now.silent.contains(&way);
             let loses = faults.wait_for(is_open).await.is_ok_and(|now| now.loses);
             if loses && fastrand::u8(..10) == 0 {
