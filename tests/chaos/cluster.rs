@@ -17,7 +17,7 @@ use anthill_kit::extent::endurance;
 use anthill_kit::model_server::USAGE_OUT;
 use anthill_kit::postgres::PASSWORD;
 use anthill_kit::served::Served;
-use anthill_kit::wait::{WAIT_MAX, wait_up_to};
+use anthill_kit::wait::{WAIT_MAX, wait_for, wait_up_to};
 use serde_json::{Value, json};
 
 use self::client::Client;
@@ -46,7 +46,11 @@ impl Drop for StopOnDrop<'_> {
 fn jobs(node: &Served) -> BTreeMap<String, Value> {
     let (mut jobs, mut query) = (BTreeMap::new(), Some(String::new()));
     while let Some(before) = query {
-        let reply = node.admin(("GET", &format!("/v1/jobs?limit=60{before}")), None);
+        // On a busy machine a node may be late with a renewal.
+        let reply = wait_for("a node with a lease", || {
+            let reply = node.admin(("GET", &format!("/v1/jobs?limit=60{before}")), None);
+            (reply.status != 503).then_some(reply)
+        });
         assert_eq!(reply.status, 200, "{}", reply.text());
         let page = reply.json();
         for row in page["rows"].as_array().expect("a list") {
@@ -163,6 +167,7 @@ fn check_job(node: &Served, servers: &Servers, number: u64, row: &Value) -> Hist
 
 #[test]
 fn five_daemons_lose_no_job_and_repeat_no_effect() {
+    let _turn = crate::five_daemons_turn();
     let mut dice = dice("five_daemons_lose_no_job_and_repeat_no_effect");
     let faults = Fault::plan(endurance(FAULTS), &mut dice).chain(endurance(LONG_ABSENCE));
     let faults: Vec<Fault> = faults.collect();

@@ -436,6 +436,7 @@ fn five_daemons_know_the_same_after_every_fault() {
         missing("a system that reports which process owns a connection");
         return;
     }
+    let _turn = crate::five_daemons_turn();
     let mut dice = dice("five_daemons_know_the_same_after_every_fault");
     let mut fleet = Fleet::start(&mut dice);
     let faults = endurance(FAULTS);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anthill_kit::extent::endurance;
 use anthill_kit::running::Running;
-use anthill_kit::wait::wait_up_to;
+use anthill_kit::wait::{wait_for, wait_up_to};
 
 use crate::colony::{Colony, SLOW, Undisturbed};
 use crate::history::History;
@@ -93,12 +93,12 @@ fn disturb(killer: &mut Killer) {
     for _ in 0..killer.dice.usize(1..=KILLS_MAX) {
         let moment = killer.moment(colony.expected(), &history);
         let running = colony.place.launch(next_arguments(&colony, &history));
-        let (was_running, shown) = kill_after(running, moment);
+        let (was_running, shown) = kill_after(running, &moment);
         let later = colony.history();
         later.check();
         later.check_holds(&shown);
         history.check_begins(&later);
-        killer.count(was_running, &later);
+        killer.hits.count(was_running, &later);
         history = later;
         if history.has_ended() {
             break;
@@ -117,12 +117,17 @@ fn disturb(killer: &mut Killer) {
     colony.check_undisturbed();
 }
 
-/// Chooses the moments, and learns how fast the machine is just now.
+/// The moment of a kill. It follows the job's progress, so it does not depend on how busy the machine is.
+struct Moment {
+    /// The number of events that the process prints first.
+    events: usize,
+    delay: Duration,
+}
+
+/// Chooses the moments, and counts what they hit.
 struct Killer {
     dice: fastrand::Rng,
     hits: Hits,
-    /// How long a job takes, as a share of what an undisturbed one took.
-    pace: f64,
 }
 
 impl Killer {
@@ -130,23 +135,20 @@ impl Killer {
         Self {
             dice: dice("kill_nine_at_any_moment"),
             hits: Hits::default(),
-            pace: 1.0,
         }
     }
 
-    /// Any moment of what a job that stands here has before it.
-    fn moment(&mut self, expected: &Undisturbed, history: &History) -> Duration {
-        let (all, done) = (expected.spent.steps, history.settled().steps);
-        let left = (all - done + 2) as f64 / (all + 2) as f64;
-        expected.elapsed.mul_f64(left * self.pace * self.dice.f64())
-    }
-
-    fn count(&mut self, killed: bool, history: &History) {
-        self.hits.count(killed, history);
-        if !killed {
-            self.pace = (self.pace * 0.8).max(0.2);
-        } else if history.is_empty() {
-            self.pace = (self.pace * 1.1).min(5.0);
+    /// Returns a random moment in the rest of a job. One in six is while the process starts.
+    fn moment(&mut self, expected: &Undisturbed, history: &History) -> Moment {
+        if self.dice.u8(..6) == 0 {
+            let delay = expected.elapsed.mul_f64(self.dice.f64() / 2.0);
+            return Moment { events: 0, delay };
+        }
+        let steps = expected.spent.steps;
+        let left = expected.events as u64 * (steps - history.settled().steps + 1) / (steps + 1);
+        Moment {
+            events: self.dice.usize(1..=usize::try_from(left.max(1)).expect("a small number")),
+            delay: Duration::from_millis(self.dice.u64(..70)),
         }
     }
 }
@@ -160,9 +162,12 @@ fn next_arguments(colony: &Colony, history: &History) -> Vec<String> {
     }
 }
 
-/// Kills a process after some time; answers whether it still ran, and with what it had shown.
-fn kill_after(mut running: Running, moment: Duration) -> (bool, String) {
-    let ended = wait_up_to(moment, || running.has_ended().then_some(()));
+/// Kills a process at a moment. Returns whether it still ran, and its output.
+fn kill_after(mut running: Running, moment: &Moment) -> (bool, String) {
+    wait_for("the job's events", || {
+        (running.stdout().lines().count() >= moment.events || running.has_ended()).then_some(())
+    });
+    let ended = wait_up_to(moment.delay, || running.has_ended().then_some(()));
     let finished = match ended {
         Some(()) => running.end(),
         None => running.kill(),

@@ -16,3 +16,11 @@ mod model_away;
 mod power_cut;
 mod programs;
 mod seed;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Waits until no other test runs five daemons. Ten of them on two cores miss their leases and handshakes without any fault.
+fn five_daemons_turn() -> MutexGuard<'static, ()> {
+    static TURN: Mutex<()> = Mutex::new(());
+    TURN.lock().unwrap_or_else(PoisonError::into_inner)
+}
