@@ -49,6 +49,11 @@ pub enum BlackboardError {
 }
 
 impl BlackboardHandle {
+    /// Returns the number of messages in its mailbox.
+    pub fn backlog(&self) -> usize {
+        self.current.backlog()
+    }
+
     /// Starts a blackboard behind this handle, under its lead, with the versions that the journal holds.
     pub async fn open(
         &self,

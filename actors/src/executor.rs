@@ -68,6 +68,11 @@ pub struct ExecutorHandle {
 }
 
 impl ExecutorHandle {
+    /// Returns the number of messages in its mailbox.
+    pub fn backlog(&self) -> usize {
+        self.current.backlog()
+    }
+
     /// Most calls that wait in the executor or run. Further callers wait before it, first come, first served, so there is
     /// room for more agents than nodes usually have.
     pub const CALLS_WAITING_MAX: usize = 16_384;

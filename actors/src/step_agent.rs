@@ -262,6 +262,11 @@ pub struct AgentHandle {
 }
 
 impl AgentHandle {
+    /// Returns the number of messages in its mailbox.
+    pub fn backlog(&self) -> usize {
+        self.mailbox.backlog()
+    }
+
     /// Starts an agent under its lead.
     pub async fn start(arguments: AgentArguments, lead: ActorCell) -> Result<(Self, ActorCell), SpawnErr> {
         let (actor, _) = Actor::spawn_linked(None, StepAgent, arguments, lead).await?;

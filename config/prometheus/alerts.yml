@@ -56,7 +56,7 @@ groups:
 
       # Failed agents are not counted: their job handles them.
       - alert: AnthillPartsRestart
-        expr: sum by (instance) (increase(anthill_supervisors_restarts_total[15m])) > 5
+        expr: sum by (instance) (increase(anthill_supervisors_restarts_total{kind!="agent"}[15m])) > 5
         for: 0m
         labels:
           severity: ticket

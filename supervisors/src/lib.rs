@@ -13,4 +13,5 @@ pub mod table;
 pub mod tenant;
 #[cfg(test)]
 mod testing;
+mod vitals;
 pub mod watch;

@@ -7,7 +7,7 @@
 //! ```text
 //! node (one_for_one, 3 in 60 s)
 //! |- executor
-//! |- knowledge
+//! |- knowledge (a supervisor without a limit, with backoff) -- knowledge
 //! `- tenants (dynamic) -- tenant -- job (ends with its lead) -- lead -- blackboard, workers, critics, planner
 //! ```
 
@@ -15,6 +15,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use actor_tree::NodeVitals;
 use anthill_actors::executor::{ExecutorArguments, ExecutorHandle};
 use anthill_actors::gate::{Gate, Outlook};
 use anthill_actors::lead_tools;
@@ -32,7 +33,7 @@ use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::knowledge::signal::GuardMode;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::gateway::WorkerDirectory;
-use anthill_contracts::ports::knowledge::{Embedder, Knowledge, KnowledgeStore};
+use anthill_contracts::ports::knowledge::{Embedder, Knowledge, KnowledgeError, KnowledgeStore};
 use anthill_contracts::ports::model::{ModelDelay, Models};
 use anthill_contracts::ports::native::Natives;
 use anthill_contracts::ports::policy::Policy;
@@ -53,12 +54,14 @@ use tracing::info;
 
 use crate::lead::shell::{ControlRequest, LeadArguments, LeadServices, NoSources, NodePorts};
 use crate::outages::Outages;
+use crate::vitals::Vitals;
 use crate::watch::{JobEnd, JobProgress, JobWatch};
 use crate::{forecast, tenant};
 
 pub use bundles::OpenBundle;
 pub use calls::{CallClaim, error_of_call};
 
+mod actor_tree;
 pub(crate) mod bundles;
 mod calls;
 mod children;
@@ -180,6 +183,7 @@ pub struct Node {
     runs: Runs,
     calls: calls::Calls,
     knowledge: KnowledgeHandle,
+    vitals: NodeVitals,
     outcome_replay: OutcomeReplay,
     workers: Arc<OnceLock<Weak<dyn WorkerDirectory>>>,
     format_check: Arc<OnceLock<prompts::FormatCheck>>,
@@ -205,21 +209,25 @@ impl Node {
             SupervisorArguments::new(tenant::all(), Arc::clone(&arguments.clock)).named(&names, "tenants");
         let runs = Runs::default();
         let all_runs = runs.clone();
+        let vitals = NodeVitals::default();
+        let count_restart = vitals.executor.listener("executor");
+        let executing = start_executor(executor.clone(), executing, vitals.executor.clone());
+        let knowing = start_knowledge(
+            knowledge.clone(),
+            knowing,
+            &vitals.knowledge,
+            Arc::clone(&arguments.clock),
+        );
         let tree = SupervisorArguments::new(SupervisorSpec::new("node"), Arc::clone(&arguments.clock))
-            .child(
-                ChildSpec::worker("executor"),
-                start_executor(executor.clone(), executing),
-            )
-            .child(
-                ChildSpec::worker("knowledge"),
-                start_knowledge(knowledge.clone(), knowing),
-            )
+            .child(ChildSpec::worker("executor"), executing)
+            .child(ChildSpec::supervisor("knowledge"), knowing)
             .child(ChildSpec::supervisor("tenants"), ChildStart::supervisor(tenants))
             .events(move |event| {
                 // Without the tree no actor is left to end a run.
                 if let SupervisorEvent::Ended { .. } = event {
                     all_runs.all_over(&left_behind());
                 }
+                count_restart(event);
             });
         let (supervisor, _ends_with_the_tree) = SupervisorHandle::start(tree)
             .await
@@ -227,29 +235,7 @@ impl Node {
         let tenants = names
             .find("tenants")
             .ok_or_else(|| defect("the tenants have no supervisor"))?;
-        let own = [vec![arguments.answer_tool.clone()], lead_tools::specs()].concat();
-        let tools: Arc<[ToolSpec]> = [arguments.toolbox.specs(), own].concat().into();
-        let services = LeadServices {
-            child_host: Arc::default(),
-            turn_host: Arc::default(),
-            turn_writes: tokio::sync::watch::Sender::default(),
-            node_id: arguments.node_id,
-            clock: Arc::clone(&arguments.clock),
-            outages: Outages::new(Arc::clone(&arguments.clock)),
-            store: Arc::clone(&arguments.store),
-            ports: NodePorts {
-                models: Arc::clone(&arguments.models),
-                executor,
-                gate: arguments.gate.clone(),
-                policy: Arc::clone(&arguments.policy),
-                knowledge: Arc::new(knowledge.clone()) as Arc<dyn Knowledge>,
-                natives: Arc::new(arguments.bundles.natives.clone()),
-                programs: Arc::clone(&arguments.bundles.programs),
-                bundles: Bundles::new(&arguments.bundles, Arc::clone(&tools))?,
-                tools,
-                toolbox: Arc::clone(&arguments.toolbox),
-            },
-        };
+        let services = lead_services(&arguments, executor, &knowledge)?;
         info!(node_id = %arguments.node_id, "node started");
         let now = arguments.clock.now();
         let outcome_replay = OutcomeReplay::begin(Arc::clone(&arguments.store), knowledge.clone(), now);
@@ -262,6 +248,7 @@ impl Node {
             runs,
             calls: calls::Calls::default(),
             knowledge,
+            vitals,
             outcome_replay,
             workers: Arc::default(),
             format_check: Arc::default(),
@@ -342,6 +329,7 @@ impl Node {
             return self.start_call(job_id, spec, &bundle).await.map(Some);
         }
         let version = Box::pin(self.prompt_version(&provenance)).await?;
+        prompts::check_supervision(bundle.roles.bundle(), version, is_fork)?;
         let roles = bundle.roles.as_of(version);
         let spec = if is_fork {
             spec
@@ -356,9 +344,17 @@ impl Node {
             workspace::copy(spec, &sources).await?
         };
         if !is_fork {
-            self.knowledge
+            match self
+                .knowledge
                 .learn_prior(&spec, bundle.roles.bundle(), provenance.teaches_as)
-                .await?;
+                .await
+            {
+                // The bundle's next job teaches them.
+                Err(KnowledgeError::Away) => {
+                    tracing::warn!(%job_id, "the job starts without its bundle's lessons");
+                }
+                learned => learned?,
+            }
         }
         let origin = (provenance != Provenance::default()).then(|| JobEvent::ProvenanceRecorded {
             provenance: Box::new(provenance),
@@ -717,11 +713,42 @@ fn demand_documents(spec: &JobSpec, sources: &dyn Sources) -> Result<(), SourceE
     Err(SourceError::no_documents(paths, &listed.skipped))
 }
 
-fn start_executor(handle: ExecutorHandle, arguments: ExecutorArguments) -> ChildStart {
+fn lead_services(
+    arguments: &NodeArguments,
+    executor: ExecutorHandle,
+    knowledge: &KnowledgeHandle,
+) -> Result<LeadServices, UserError> {
+    let own = [vec![arguments.answer_tool.clone()], lead_tools::specs()].concat();
+    let tools: Arc<[ToolSpec]> = [arguments.toolbox.specs(), own].concat().into();
+    Ok(LeadServices {
+        child_host: Arc::default(),
+        turn_host: Arc::default(),
+        turn_writes: tokio::sync::watch::Sender::default(),
+        node_id: arguments.node_id,
+        clock: Arc::clone(&arguments.clock),
+        outages: Outages::new(Arc::clone(&arguments.clock)),
+        store: Arc::clone(&arguments.store),
+        ports: NodePorts {
+            models: Arc::clone(&arguments.models),
+            executor,
+            gate: arguments.gate.clone(),
+            policy: Arc::clone(&arguments.policy),
+            knowledge: Arc::new(knowledge.clone()) as Arc<dyn Knowledge>,
+            natives: Arc::new(arguments.bundles.natives.clone()),
+            programs: Arc::clone(&arguments.bundles.programs),
+            bundles: Bundles::new(&arguments.bundles, Arc::clone(&tools))?,
+            tools,
+            toolbox: Arc::clone(&arguments.toolbox),
+        },
+    })
+}
+
+fn start_executor(handle: ExecutorHandle, arguments: ExecutorArguments, vitals: Vitals) -> ChildStart {
     ChildStart::new(move |ctx| {
-        let (handle, arguments) = (handle.clone(), arguments.clone());
+        let (handle, arguments, vitals) = (handle.clone(), arguments.clone(), vitals.clone());
         async move {
             let (cell, task) = handle.spawn_linked(arguments, ctx.supervisor).await?;
+            vitals.started(cell.clone());
             Ok(StartedChild::new(cell, task))
         }
     })
@@ -741,14 +768,28 @@ fn knowing(arguments: &NodeArguments) -> KnowledgeArguments {
     }
 }
 
-fn start_knowledge(handle: KnowledgeHandle, arguments: KnowledgeArguments) -> ChildStart {
-    ChildStart::new(move |ctx| {
-        let (handle, arguments) = (handle.clone(), arguments.clone());
+/// Jobs can run without lessons, so the knowledge actor's supervisor never escalates, and backs off instead.
+fn start_knowledge(
+    handle: KnowledgeHandle,
+    arguments: KnowledgeArguments,
+    vitals: &Vitals,
+    clock: Arc<dyn Clock>,
+) -> ChildStart {
+    let restarts = vitals.listener("knowledge");
+    let vitals = vitals.clone();
+    let start = ChildStart::new(move |ctx| {
+        let (handle, arguments, vitals) = (handle.clone(), arguments.clone(), vitals.clone());
         async move {
             let (cell, task) = handle.spawn_linked(arguments, ctx.supervisor).await?;
+            vitals.started(cell.clone());
             Ok(StartedChild::new(cell, task))
         }
-    })
+    });
+    let spec = SupervisorSpec::new("knowledge")
+        .intensity(u32::MAX, Duration::from_mins(1))
+        .backoff(Duration::from_millis(50), Duration::from_secs(30));
+    let supervisor = SupervisorArguments::new(spec, clock).child(ChildSpec::worker("knowledge"), start);
+    ChildStart::supervisor(supervisor.events(restarts))
 }
 
 /// Has leads pause at once, and waits until that is durable, as long as there is time.

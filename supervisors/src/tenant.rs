@@ -66,9 +66,12 @@ pub(crate) fn job(arguments: &LeadArguments, clock: Arc<dyn Clock>) -> (ChildSpe
         .shutdown(Shutdown::Within(Duration::from_secs(5)))
         .start_within(Duration::from_mins(1))
         .significant();
+    let restarts = arguments.slot.lead_vitals.listener("lead");
     let arguments = arguments.clone();
     let start = ChildStart::actor(move |_| (LeadActor, arguments.clone()));
-    let supervisor = SupervisorArguments::new(spec, clock).child(lead, start);
+    let supervisor = SupervisorArguments::new(spec, clock)
+        .child(lead, start)
+        .events(restarts);
     (
         ChildSpec::supervisor(id).restart(Restart::Temporary),
         ChildStart::supervisor(supervisor),

@@ -159,3 +159,11 @@ def test_spending_is_charted_by_day_model_and_bundle(daemon, page):
     assert {row["bundle"] for row in rows} == {"desk"}
     page.goto(f"{daemon.url}/console/spending?tenant=other")
     expect(page.get_by_text("No job has called a model")).to_be_visible()
+
+
+def test_an_operator_crashes_an_actor_of_the_tree(daemon, page):
+    sign_in(page, f"{daemon.url}/console/tree", daemon.admin)
+    row = page.locator("#actors tr", has_text="knowledge")
+    row.get_by_role("link", name="Crash").click()
+    page.get_by_role("button", name="Confirm").click()
+    expect(row).to_contain_text("crashed on request")

@@ -65,10 +65,17 @@ impl Sim {
         })
     }
 
+    /// A fourth crash would fail the job on purpose, which the integration tests cover.
+    fn strikes_board(&mut self, lead: LeadNo, when: When) -> bool {
+        self.strikes(Site::Blackboard, when)
+            && self.leads.get(&lead).is_some_and(|shell| shell.board_crashes < 3)
+    }
+
     /// A blackboard dies with what was posted to it and not recorded yet.
     fn crash_board(&mut self, lead: LeadNo) {
         if let Some(shell) = self.leads.get_mut(&lead) {
             shell.board = None;
+            shell.board_crashes += 1;
         }
         let delay_ms = self.dice.between(0, self.swarm.manners.net_ms_max);
         self.input_after(lead, delay_ms, LeadInput::BlackboardEnded);
@@ -85,7 +92,7 @@ impl Sim {
             self.crash_agent(no);
             return Ok(());
         }
-        let dies_before = self.strikes(Site::Blackboard, When::Before);
+        let dies_before = self.strikes_board(lead, When::Before);
         let Some(shell) = self.leads.get_mut(&lead) else {
             return Ok(());
         };
@@ -100,7 +107,7 @@ impl Sim {
         let version = Arc::new(version_of(task_id, newest.map(|newest| &**newest), &answer));
         let posted = board.post(&version);
         let version = posted.map_err(|error| Breach::new("I9 artifacts", error.to_string()))?;
-        if self.strikes(Site::Blackboard, When::After) {
+        if self.strikes_board(lead, When::After) {
             self.crash_board(lead);
             self.schedule.after(BOARD_LOOK_MS, Event::Concluded { agent: no });
             return Ok(());

@@ -70,6 +70,7 @@ pub(crate) struct LeadShell {
     pub(crate) lead: Lead<LeadBugs>,
     /// The blackboard, while it lives.
     pub(crate) board: Option<Board>,
+    pub(crate) board_crashes: u32,
     pub(crate) node: usize,
     pub(crate) epoch: u64,
     /// The frame that is neither acknowledged nor refused.
@@ -284,6 +285,7 @@ impl Sim {
         let shell = LeadShell {
             lead,
             board: None,
+            board_crashes: 0,
             node,
             epoch,
             awaiting: VecDeque::new(),

@@ -49,6 +49,11 @@ pub struct KnowledgeHandle {
 }
 
 impl KnowledgeHandle {
+    /// Returns the number of messages in its mailbox.
+    pub fn backlog(&self) -> usize {
+        self.current.backlog()
+    }
+
     /// Most questions that may wait.
     pub const WAITING_MAX: usize = 1024;
 

@@ -8,6 +8,7 @@ use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::rows::BatchResults;
 use anthill_contracts::job::why::Why;
 use anthill_contracts::knowledge::report::{KnowledgeStats, Reach, SignalLife, SignalRow};
+use anthill_contracts::ports::actor_tree::ActorTree;
 use anthill_contracts::ports::calls::CallView;
 use anthill_contracts::ports::colony::{BundleRow, JobView};
 use anthill_contracts::ports::conversations::{ConversationEntry, ConversationRow};
@@ -53,7 +54,7 @@ decode!(
     KnowledgeStats
 );
 decode!(ConversationRow, Page<ConversationEntry>, Page<ConversationRow>);
-decode!(BatchResults, Page<Rollout>, ShadowReport, Spending);
+decode!(ActorTree, BatchResults, Page<Rollout>, ShadowReport, Spending);
 decode!(
     Plan,
     Reach,

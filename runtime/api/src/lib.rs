@@ -5,6 +5,7 @@
 //!
 //! It may depend on `contracts`, `text`, `otp` and `endpoint`.
 
+pub mod actors;
 mod artifacts;
 mod audit;
 mod bundles;

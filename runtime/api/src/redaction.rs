@@ -38,11 +38,12 @@ const MACHINE_ROUTES: [&str; 5] = [
 ];
 
 /// The fields that hold what a user or a model wrote. An approver, for one, must see a call's real arguments.
-const USER_FIELDS: [&str; 34] = [
+const USER_FIELDS: [&str; 35] = [
     "about",
     "answer",
     "args",
     "arguments",
+    "assignment",
     "at",
     "because",
     "cells",

@@ -198,6 +198,7 @@ fn table() -> Vec<Route> {
     [
         jobs::routes(),
         why::routes(),
+        crate::actors::routes(),
         inspection::routes(),
         calls::routes(),
         artifacts::routes(),

@@ -67,6 +67,7 @@ pub(crate) async fn perform(api: &Api, path: &[&str], form: &Fields) -> Result<O
             json!({ "what": { "signal": signal } }),
             "Revoked.",
         ),
+        ["tree", "crash"] => (own, json!({ "actor": form.get("actor") }), "Crashed."),
         ["fleet", "pause" | "draft"] => (
             "holds".to_owned(),
             json!({ "scope": scope, "because": because }),
@@ -88,14 +89,7 @@ pub(crate) async fn perform(api: &Api, path: &[&str], form: &Fields) -> Result<O
                 "The level is set.",
             )
         }
-        ["fleet", "lift"] => {
-            api.send(
-                api.request(Method::DELETE, &url("holds", &[("scope", scope)])),
-                Body::empty(),
-            )
-            .await?;
-            return Ok(Some("The hold was lifted.".to_owned()));
-        }
+        ["fleet", "lift"] => return lift(api, scope).await.map(Some),
         _ => return Ok(None),
     };
     change(api, &path, &body, notice).await.map(Some)
@@ -253,4 +247,10 @@ async fn bulk(api: &Api, verb: &str, jobs: &str) -> Result<String, UserError> {
             problem.message
         )),
     }
+}
+
+async fn lift(api: &Api, scope: &str) -> Result<String, UserError> {
+    let request = api.request(Method::DELETE, &url("holds", &[("scope", scope)]));
+    api.send(request, Body::empty()).await?;
+    Ok("The hold was lifted.".to_owned())
 }

@@ -8,9 +8,10 @@ use crate::site::Site;
 use crate::visit::Visit;
 
 /// Paths and names of the sections.
-const SECTIONS: [(&str, &str); 7] = [
+const SECTIONS: [(&str, &str); 8] = [
     ("", "Needs me"),
     ("jobs", "Jobs"),
+    ("tree", "Tree"),
     ("conversations", "Chats"),
     ("knowledge", "Knowledge"),
     ("rollouts", "Rollouts"),

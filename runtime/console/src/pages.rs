@@ -7,6 +7,7 @@ use anthill_contracts::ports::identity::Role;
 use crate::layout::View;
 use crate::visit::Visit;
 
+mod actors;
 mod benefit;
 mod cards;
 mod chart;
@@ -47,6 +48,8 @@ pub(crate) async fn render(visit: &Visit) -> Result<View, UserError> {
         ["knowledge", signal, "revoke"] => knowledge::confirm(visit, signal).await,
         ["rollouts"] => Ok(rollouts::page(visit).await),
         ["spending"] => Ok(spending::page(visit).await),
+        ["tree"] => Ok(actors::page(visit).await),
+        ["tree", "crash"] => actors::confirm(visit),
         ["fleet"] => Ok(fleet::page(visit).await),
         ["fleet", action] => switches::confirm(visit, action)?.ok_or_else(not_found),
         _ => Err(not_found()),

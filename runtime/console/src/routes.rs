@@ -147,7 +147,7 @@ async fn respond(site: &Site, page: &str, request: Request) -> Response {
         (_, "sign-in" | "callback") => (status, sign_in::page(site, "", Some(&problem))).into_response(),
         _ if is_unknown => site.go_to(&url("sign-in", &[("next", if is_post { "" } else { page })]), ""),
         (Some(visit), _) => {
-            let content = html! { h1 { (widgets::sentence(problem.code.title)) } (shown) a.button href={ "./" (["jobs", "conversations", "knowledge", "fleet"].into_iter().find(|section| path.starts_with(section)).unwrap_or_default()) } { "Back" } };
+            let content = html! { h1 { (widgets::sentence(problem.code.title)) } (shown) a.button href={ "./" (["jobs", "conversations", "knowledge", "tree", "fleet"].into_iter().find(|section| path.starts_with(section)).unwrap_or_default()) } { "Back" } };
             (status, layout::page(site, &visit, &View::fixed("Error", content))).into_response()
         }
         (None, _) => (

@@ -84,7 +84,8 @@ pub(crate) fn badge(state: &str) -> Markup {
         "succeeded" | "active" | "up" | "here" | "accepted" | "ok" | "completed" => "good",
         "failed" | "quarantined" | "down" | "revoked" | "rejected" | "failing" | "rolled_back"
         | "aborted" => "bad",
-        "paused" | "waiting" | "probation" | "draft" | "draining" | "unknown" | "incomplete" => "warn",
+        "paused" | "restarting" | "waiting" | "probation" | "draft" | "draining" | "unknown"
+        | "incomplete" => "warn",
         "running" => "busy",
         _ => "plain",
     };

@@ -137,7 +137,7 @@ codes! {
     /// An unknown model or provider.
     MODEL_UNKNOWN = "AH0301", 5, "unknown model or provider", "use one of the names in the message, or add it to the configuration";
     /// A provider's key is missing.
-    KEY_MISSING = "AH0302", 5, "a provider's API key is missing", "set the environment variable named in the message";
+    KEY_MISSING = "AH0302", 5, "a provider's API key is missing", "export that variable in the shell that starts anthill";
     /// A provider refused the key.
     KEY_REFUSED = "AH0303", 5, "the provider rejected the API key", "check the key";
     /// The model's price is not known.
@@ -182,6 +182,10 @@ codes! {
     CONVERSATION_CLOSED = "AH0410", 1, "the conversation does not accept the message", "send it again when the cause has passed";
     /// A chat without a terminal has met a paused turn.
     TURN_PAUSED = "AH0411", 3, "the conversation's turn is paused", "continue the chat in a terminal with its `--key`, to approve or stop the turn and read its reply";
+    /// No such actor.
+    ACTOR_NOT_FOUND = "AH0412", 6, "no such running actor", "list the actors and their ids with `anthill tree --ids`";
+    /// The demo could not run.
+    DEMO_FAILED = "AH0413", 1, "the demo could not run", "run `anthill doctor`; to start from the original project, run `anthill demo NEW_FOLDER`";
     /// The job failed.
     JOB_FAILED = "AH0501", 1, "the job failed", "see why with `anthill job show JOB`";
     /// The budget is used up; the result is partial.
@@ -235,7 +239,7 @@ codes! {
     /// The caller is not known.
     CALLER_UNKNOWN = "AH0701", 7, "authentication failed", "set ANTHILL_KEY to a valid API key, such as the one in `admin.key` in the daemon's data directory; to create another, run `anthill key create NAME` on the daemon's machine without `--server`";
     /// The key does not allow it.
-    CALLER_REFUSED = "AH0702", 7, "permission denied", "use an API key with the required role and tenant; an admin can create one with `anthill key create NAME`; a browser needs a token for its origin and chat";
+    CALLER_REFUSED = "AH0702", 7, "permission denied", "use an API key with the required role and tenant; an admin can create one with `anthill key create NAME`";
     /// The daemon cannot be reached.
     SERVER_AWAY = "AH0703", 7, "cannot reach the daemon", "check that `anthill serve` is running and that the address in `--server` is correct";
     /// The daemon takes nothing more at the moment.

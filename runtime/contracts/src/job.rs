@@ -31,6 +31,7 @@ pub mod spec;
 pub mod state;
 pub mod status;
 pub mod step;
+pub mod supervision;
 pub mod table;
 pub mod task;
 pub mod tool_names;

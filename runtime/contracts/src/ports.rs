@@ -1,5 +1,6 @@
 //! The ports between the parts: traits that one crate implements and another one uses, wired by the composition root.
 
+pub mod actor_tree;
 pub mod answers;
 pub mod calls;
 pub mod clock;

@@ -11,6 +11,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, ModelName, is_name};
 use anthill_contracts::job::bundle::WorkerRun;
 use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::supervision::Supervision;
 use anthill_contracts::ports::colony::{Admission, JobControl, JobReads, Submission};
 use anthill_contracts::ports::conversations::{ConversationSettings, Conversations};
 use anthill_contracts::ports::identity::Caller;
@@ -67,6 +68,7 @@ pub struct Builder {
     model: Option<String>,
     models: Option<Arc<dyn Models>>,
     agents: Vec<(String, agent::ErasedAgent)>,
+    teams: bundles::Teams,
     worker: WorkerRun,
     tools: Vec<Tool>,
 }
@@ -97,6 +99,13 @@ impl Builder {
         agent: impl Agent<Input>,
     ) -> Self {
         self.agents.push((name.to_owned(), agent::erased(agent)));
+        self
+    }
+
+    /// Lets the agent `lead` call the tool `delegate` with these agents as roles, and sets how it supervises them.
+    pub fn team(mut self, lead: &str, members: &[&str], supervision: Supervision) -> Self {
+        let members = members.iter().map(|member| (*member).to_owned()).collect();
+        self.teams.insert(lead.to_owned(), (members, supervision));
         self
     }
 
@@ -150,7 +159,7 @@ impl Builder {
             tools.insert(tool.name, tool.definition);
         }
         let names: Vec<String> = agents.keys().cloned().collect();
-        let open = bundles::opener(&names, tools, &self.worker)?;
+        let open = bundles::opener(&names, &self.teams, tools, &self.worker)?;
         let starting = NodeBuilder::new(&config)
             .with_rust(agents, functions)
             .start_with(|mut arguments| {
@@ -186,6 +195,7 @@ impl Runtime {
             model: None,
             models: None,
             agents: Vec::new(),
+            teams: BTreeMap::new(),
             worker: WorkerRun::default(),
             tools: Vec::new(),
         }

@@ -14,12 +14,25 @@ pub const ORPHANS: &str = "anthill_supervisors_orphans_total";
 /// Abnormal exits, by `crash` (`transient`, `logic`, `escalated`, `killed`, `start`) and `kind`.
 pub const CRASHES: &str = "anthill_supervisors_crashes_total";
 
+/// The `kind` of an agent, which its lead supervises.
+pub const AGENT: &str = "agent";
+
+/// Counts a restart that a lead has made.
+pub fn restarted(strategy: &'static str, kind: &'static str) {
+    counter!(RESTARTS, "strategy" => strategy, "kind" => kind).increment(1);
+}
+
+/// Counts a crash of one of a lead's children.
+pub fn crashed(kind: &'static str) {
+    counter!(CRASHES, "crash" => "transient", "kind" => kind).increment(1);
+}
+
 /// Tells the recorder what each metric means.
 pub fn describe() {
     describe_counter!(
         RESTARTS,
-        "Restarts of supervised components, by `strategy` and `kind` (worker or supervisor). Moves when a \
-         component of the daemon, such as a lead, crashes."
+        "Restarts of supervised components, by `strategy` and `kind` (agent, worker or supervisor). Moves when an \
+         agent or a component of the daemon, such as a lead, crashes."
     );
     describe_counter!(
         ESCALATIONS,
@@ -46,8 +59,10 @@ fn begin_at_zero() {
             counter!(RESTARTS, "strategy" => strategy, "kind" => kind).increment(0);
             counter!(ORPHANS, "strategy" => strategy, "kind" => kind).increment(0);
         }
+        counter!(RESTARTS, "strategy" => strategy, "kind" => AGENT).increment(0);
         counter!(ESCALATIONS, "strategy" => strategy).increment(0);
     }
+    counter!(CRASHES, "crash" => "transient", "kind" => AGENT).increment(0);
     for crash in ["transient", "logic", "escalated", "killed", "start"] {
         for kind in kinds {
             counter!(CRASHES, "crash" => crash, "kind" => kind).increment(0);

@@ -11,6 +11,7 @@ use anthill_contracts::job::child::ChildPhase;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::state::JobState;
 use anthill_contracts::job::step::TASK_AT_STEP_LIMIT;
+use anthill_contracts::job::supervision::JobRestarts;
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::job::wait::Wanted;
 use anthill_contracts::ports::clock::Timestamp;
@@ -46,6 +47,12 @@ pub struct BudgetedJob {
     /// Its latest pauses for an unavailable provider.
     #[serde(default)]
     provider_retries: ProviderRetries,
+    /// The restarts of its tasks.
+    #[serde(default)]
+    pub(super) restarts: JobRestarts,
+    /// The tasks that were retried after a crash or failure, and have not started over since.
+    #[serde(default)]
+    pub(super) retried: BTreeSet<TaskId>,
 }
 
 impl Deref for BudgetedJob {
@@ -101,6 +108,8 @@ impl BudgetedJob {
             leads_without_step: 0,
             relayed_tools: BTreeSet::new(),
             provider_retries: ProviderRetries::default(),
+            restarts: JobRestarts::default(),
+            retried: BTreeSet::new(),
         }
     }
 
@@ -108,6 +117,7 @@ impl BudgetedJob {
     pub fn apply(&mut self, event: &JobEvent) {
         self.apply_to_tree(event);
         self.state.apply(event);
+        self.restarts.apply(event);
         if let JobEvent::JobPaused { reason, detail, .. } = event
             && *reason != ReasonCode::Interrupted
         {
@@ -118,6 +128,12 @@ impl BudgetedJob {
             }
         }
         match event {
+            JobEvent::TaskRetried {
+                task_id,
+                reason: None,
+                ..
+            } => drop(self.retried.insert(*task_id)),
+            JobEvent::TaskReopened { task_id, .. } => drop(self.retried.remove(task_id)),
             JobEvent::JobSubmitted { spec } => self.ledger = Ledger::new(spec.budget),
             JobEvent::BudgetToppedUp { limits } if self.job_id.is_child() => {
                 self.allow(

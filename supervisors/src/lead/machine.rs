@@ -44,6 +44,7 @@ use standing::{NodePhase, Standing};
 
 use super::budgeted_job::BudgetedJob;
 
+mod agent_rows;
 mod agentless;
 mod agents;
 mod approvals;
@@ -92,6 +93,7 @@ mod relays;
 mod reopening;
 mod repeats;
 mod reports;
+mod restart_group;
 mod rework;
 mod rounds;
 mod row_history;
@@ -101,6 +103,7 @@ mod shares;
 mod stalls;
 mod standing;
 mod steering;
+mod supervision;
 mod tasks;
 mod texts;
 mod tree_history;
@@ -168,6 +171,7 @@ pub struct Lead<B = NoBugs> {
     /// The body of the node's output that a tool has changed last.
     newest_body: Option<Blob>,
     children: ChildLinks,
+    supervisors: supervision::Supervisors,
     /// The tasks whose copy of the workspace a subtask has changed since their agent opened it.
     stale_copies: BTreeSet<TaskId>,
     /// In a child job: since when all its agents wait for the parent.
@@ -245,6 +249,7 @@ impl<B: Bugs> Lead<B> {
             newest_body: None,
             stale_copies: BTreeSet::new(),
             children: ChildLinks::default(),
+            supervisors: supervision::Supervisors::default(),
             idle_since: None,
             phases: Phases::default(),
             deferred: VecDeque::new(),
@@ -464,10 +469,7 @@ impl<B: Bugs> Lead<B> {
             LeadInput::Cancel => self.close(Closing::Cancel),
             LeadInput::Drain => self.close(Closing::Drain),
             LeadInput::Interrupt => self.close(Closing::interrupted()),
-            LeadInput::BlackboardEnded => {
-                let blackboard = self.blackboard();
-                self.record.hold(blackboard);
-            }
+            LeadInput::BlackboardEnded => self.on_blackboard_ended(),
             LeadInput::PatchMade { merges, patch } => self.on_patch(merges, patch),
             LeadInput::AgentsStopped => self.on_agents_stopped(),
             LeadInput::PartialReady { body } => self.on_partial(cx, body),
@@ -627,6 +629,7 @@ impl<B: Bugs> Lead<B> {
     fn go_on(&mut self, cx: Cx, out: &mut Vec<LeadStep>) {
         self.go_on_after_outage();
         if self.state == LeadState::Working {
+            self.settle_faults();
             self.retry_deferred();
             self.expire_approvals();
             if questions::close_overdue(&mut self.record) {

@@ -21,7 +21,7 @@ use anthill_bundle::roles::Roles;
 use anthill_contracts::codes;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::{AgentFailure, UserError};
-use anthill_contracts::id::{JobId, NodeId, StepId};
+use anthill_contracts::id::{JobId, NodeId, StepId, TaskId};
 use anthill_contracts::job::artifact::ArtifactVersion;
 use anthill_contracts::job::budget::Limits;
 use anthill_contracts::job::bundle::{Bundle, BundleRef, RoleInput};
@@ -49,7 +49,7 @@ use anthill_otp::mailbox::{Mail, Mailbox, MailboxBounds};
 use appender::Appender;
 use branches::Branches;
 use futures::future::BoxFuture;
-use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
+use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent};
 use registry::AgentRegistry;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -70,6 +70,7 @@ use crate::node::bundles::Bundles;
 use crate::outages::Outages;
 use crate::watch::{JobEnd, JobProgress};
 
+pub(crate) use inspection::LeadView;
 pub(crate) use slot::{ControlRequest, LeadSlot};
 
 mod appender;
@@ -78,6 +79,7 @@ mod children;
 mod corrections;
 pub(crate) mod counts;
 mod inputs;
+mod inspection;
 mod registry;
 mod rows;
 mod slot;
@@ -172,6 +174,14 @@ pub(crate) struct LeadArguments {
 pub(crate) enum LeadMessage {
     /// Something that the machine must know.
     Happened { input: Box<LeadInput> },
+    /// Asks for its part of the live tree.
+    Inspect { reply: RpcReplyPort<LeadView> },
+    /// Kills the agent of a task.
+    CrashAgent {
+        task_id: TaskId,
+        cause: String,
+        reply: RpcReplyPort<bool>,
+    },
     /// Own mail: an append has ended.
     Appended {
         seq: u64,
@@ -201,6 +211,8 @@ pub(crate) struct LeadShell {
     blackboard: Option<ActorCell>,
     registry: AgentRegistry<AgentHandle>,
     branches: Branches,
+    /// The causes of the crashes of agents that were asked for.
+    asked_crashes: BTreeMap<ActorId, String>,
     corrections: corrections::Corrections,
     children: children::OrderSenders,
     /// Whether agents wait for budget; see [`Origin::awaited`].
@@ -229,6 +241,7 @@ impl Actor for LeadActor {
         arguments: LeadArguments,
     ) -> Result<Self::State, ActorProcessingErr> {
         let (job_progress, slot) = (arguments.job_progress.clone(), Arc::clone(&arguments.slot));
+        slot.lead_vitals.started(myself.get_cell());
         let error = match LeadShell::open(myself.clone(), arguments).await {
             Ok(shell) => return Ok(Some(shell)),
             Err(error) => error,
@@ -266,6 +279,12 @@ impl Actor for LeadActor {
                     }
                     shell.step(LeadInput::Listed { listed: Ok(*listed) }).await?;
                 }
+                LeadMessage::Inspect { reply } => drop(reply.send(shell.view())),
+                LeadMessage::CrashAgent {
+                    task_id,
+                    cause,
+                    reply,
+                } => drop(reply.send(shell.crash_agent(task_id, cause))),
                 LeadMessage::Broken { problem } => shell.give_up(*problem),
             }
         }
@@ -287,7 +306,8 @@ impl Actor for LeadActor {
             .as_ref()
             .is_some_and(|blackboard| blackboard.get_id() == actor)
         {
-            warn!(job_id = %shell.arguments.job_id, detail, "the blackboard stopped; restarting it");
+            let cause = shell.arguments.slot.blackboard_vitals.restarting(detail);
+            counts::blackboard_restarted(shell.arguments.job_id, &cause);
             return Ok(myself.send_message(Mail::own(happened(LeadInput::BlackboardEnded)))?);
         }
         // Supervision events overtake messages. Queued behind them, this one cannot overtake the last report.
@@ -366,6 +386,7 @@ impl LeadShell {
             registry: AgentRegistry::default(),
             corrections: corrections::Corrections::default(),
             branches: Branches::new(ends_to(myself.clone())),
+            asked_crashes: BTreeMap::new(),
             children: BTreeMap::new(),
             budget_waits: watch::Sender::new(false),
             epoch: lease.epoch,
@@ -471,7 +492,9 @@ impl LeadShell {
             LeadStep::ReportRun(report) => self.report_run(*report),
             LeadStep::OpenBlackboard { versions } => {
                 let opened = self.ports.blackboard.open(versions, self.myself.get_cell());
-                self.blackboard = Some(opened.await?);
+                let cell = opened.await?;
+                self.arguments.slot.blackboard_vitals.started(cell.clone());
+                self.blackboard = Some(cell);
             }
             LeadStep::ShowVersion(version) => self.show(version),
             LeadStep::Child(order) => self.order_child(order),
@@ -577,6 +600,7 @@ impl LeadShell {
 
     fn append(&mut self, seq: u64, events: Vec<JobEvent>, blobs: Vec<Blob>) {
         counts::count(self.machine.job(), &events);
+        counts::count_restarts(&self.machine, &events);
         let append = Append {
             job_id: self.arguments.job_id,
             epoch: self.epoch,
@@ -616,8 +640,14 @@ impl LeadShell {
 
     async fn on_agent_ended(&mut self, actor: ActorId, detail: String) -> Result<(), ActorProcessingErr> {
         for actor in self.branches.remove(actor) {
+            let detail = self
+                .asked_crashes
+                .remove(&actor)
+                .unwrap_or_else(|| detail.clone());
             if let Some(agent) = self.registry.remove(actor) {
-                let detail = detail.clone();
+                if !self.stopping && self.machine.agent_of(agent.task_id) == Some(agent) {
+                    anthill_otp::metrics::crashed(anthill_otp::metrics::AGENT);
+                }
                 self.step(LeadInput::Crashed { agent, detail }).await?;
             }
         }

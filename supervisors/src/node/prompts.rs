@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use anthill_actors::prompts::prompt_tokens_max;
 use anthill_bundle::roles::Roles;
+use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
+use anthill_contracts::job::bundle::Bundle;
 use anthill_contracts::job::event::PROMPTS_FORMAT;
 use anthill_contracts::job::prompts::PromptVersion;
 use anthill_contracts::job::provenance::Provenance;
@@ -59,4 +61,18 @@ impl Node {
         }
         spec
     }
+}
+
+/// Refuses a new job with `supervise` while the cluster may have nodes that would ignore it.
+pub(super) fn check_supervision(
+    bundle: &Bundle,
+    version: PromptVersion,
+    is_fork: bool,
+) -> Result<(), UserError> {
+    let supervises = || bundle.roles.keys().any(|role| bundle.supervision(role).is_some());
+    if version == PromptVersion::V1 && !is_fork && supervises() {
+        let message = "`supervise` is unavailable until the cluster's upgrade is finalized";
+        return Err(UserError::new(&codes::UPGRADE_OPEN, message));
+    }
+    Ok(())
 }

@@ -66,6 +66,8 @@ impl Exchange {
             .default_headers(headers(key)?)
             .user_agent(concat!("anthill/", env!("CARGO_PKG_VERSION")))
             .connect_timeout(CONNECT_TIME)
+            // A daemon closes an idle connection after ten seconds, and a request that is sent at that moment is lost.
+            .pool_idle_timeout(Duration::from_secs(5))
             .redirect(Policy::none());
         if matches!(address, Address::Socket(_)) || is_loopback(&base) {
             // A proxy knows nothing of this machine's own servers.

@@ -17,9 +17,11 @@ use anthill_contracts::job::provenance::ForkRequest;
 use anthill_contracts::job::rows::BatchResults;
 use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::supervision::JobRestarts;
 use anthill_contracts::job::why::Why;
 use anthill_contracts::knowledge::usage::JobLessons;
 use anthill_contracts::knowledge::verdict::{JobVerdict, VerdictResponse};
+use anthill_contracts::ports::actor_tree::{ActorRow, ActorTree};
 use anthill_contracts::ports::calls::{CallAudit, CallAuditQuery, CallFilter, CallView};
 use anthill_contracts::ports::colony::{
     Answer, JobControl, JobReads, JobUpdates, JobView, Resumption, Submission,
@@ -32,6 +34,7 @@ use serde_json::json;
 
 use super::exchange::Exchange;
 use super::watch;
+use crate::actors::{ActorChoice, ActorsQuery};
 use crate::problem::UNCERTAIN;
 use crate::wire::{
     Approving, CallsQuery, ComparisonQuery, Denial, IDEMPOTENCY_KEY, JobsQuery, REDACTED, Reply, RowsQuery,
@@ -171,6 +174,17 @@ impl JobReads for Jobs {
         })
     }
 
+    fn restarts(&self, job_id: JobId) -> Answer<'_, JobRestarts> {
+        let request = self
+            .0
+            .request(Method::GET, &format!("/v1/jobs/{job_id}/restarts"));
+        Box::pin(self.0.answer(request))
+    }
+
+    fn actor_tree(&self, job: Option<JobId>) -> Answer<'_, ActorTree> {
+        Box::pin(async move { self.0.answer(self.0.get("/v1/tree", &ActorsQuery { job })?).await })
+    }
+
     fn lessons(&self, job_id: JobId) -> Answer<'_, JobLessons> {
         let request = self.0.request(Method::GET, &format!("/v1/jobs/{job_id}/lessons"));
         Box::pin(self.0.answer(request))
@@ -268,6 +282,14 @@ impl JobReads for Jobs {
 }
 
 impl JobControl for Jobs {
+    fn crash(&self, actor: String) -> Answer<'_, ActorRow> {
+        Box::pin(async move {
+            self.0
+                .answer(self.0.post("/v1/tree/crash", &ActorChoice { actor })?)
+                .await
+        })
+    }
+
     fn submit(&self, submission: Submission) -> Answer<'_, JobId> {
         Box::pin(async move {
             let Submission { mut spec, key } = submission;

@@ -72,7 +72,7 @@ pub(super) fn job_costs(Trend { periods, .. }: &Trend) -> Markup {
     } } };
     html! { @if !periods.is_empty() { details {
         summary { "Cost per success in jobs" }
-        p.muted { "Scored tasks of the newest 1 000 jobs, of all kinds, in periods with equally many tasks." }
+        p.muted { "Scored tasks of the newest 1,000 jobs, of all kinds, in periods with equally many tasks." }
         div.pair { (lines(&points.collect::<Vec<_>>(), &measure)) div {} }
         (table(&["Until", "#Tasks with lessons", "#Per success", "#Control tasks", "#Per success"], rows, ""))
     } } }

@@ -87,7 +87,7 @@ pub(super) async fn list(visit: &Visit) -> View {
         }
         div #jobs { (loaded(&page, |page| html! {
             (rows(visit, page.rows.iter(), match (&page.next, is_filtered) {
-                (Some(_), _) => "No match among these 10 000 jobs. Choose Older to search further.",
+                (Some(_), _) => "No match among these 10,000 jobs. Choose Older to search further.",
                 (None, true) => "No job matches. Change or clear the filters.",
                 (None, false) => "No jobs yet. Submit one with New job, or with `anthill run job.toml`.",
             }))

@@ -12,6 +12,9 @@ use crate::widgets::table;
 const ROWS_MAX: usize = 100;
 const CELL_CHARS_MAX: usize = 200;
 
+/// A longer cell wraps, so that the answers stay in view.
+const LINE_BYTES_MAX: usize = 30;
+
 /// Returns the first rows and a link to the file, if the job has a table.
 pub(super) async fn content(visit: &Visit, job: &JobRow) -> Option<Markup> {
     let batch: BatchResults = visit
@@ -27,7 +30,7 @@ pub(super) async fn content(visit: &Visit, job: &JobRow) -> Option<Markup> {
     let has_more = batch.rows.len() > ROWS_MAX || batch.next.is_some();
     let rows = html! { @for row in batch.rows.into_iter().take(ROWS_MAX) { tr {
         td { @if let Some((job_id, task_id)) = row.task { a href={ "jobs/" (job_id) "/tasks/" (task_id) } { (row.label) } } }
-        @for cell in batch.layout.cells(row) { td { (shortened(cell.text(), CELL_CHARS_MAX)) } }
+        @for cell in batch.layout.cells(row) { td.text[cell.text().len() > LINE_BYTES_MAX] { (shortened(cell.text(), CELL_CHARS_MAX)) } }
     } } };
     Some(html! {
         p {

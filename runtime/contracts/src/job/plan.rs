@@ -455,6 +455,15 @@ impl fmt::Display for Condition {
 }
 
 impl PlanNode {
+    /// Returns the text with which a subtask was delegated, as one short line.
+    pub fn assignment(&self) -> Option<String> {
+        let text = self
+            .instructions
+            .as_ref()?
+            .strip_prefix(super::wait::SUBTASK_HEADING)?;
+        Some(super::trouble::Trouble::message(text))
+    }
+
     /// A node of this name and kind that says no more.
     pub fn new(id: impl Into<String>, kind: NodeKind) -> Self {
         Self {

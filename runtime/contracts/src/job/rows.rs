@@ -53,7 +53,7 @@ pub struct RowsSpec {
 
 impl RowsSpec {
     /// The message for a role that is meant for rows, but lacks their front matter.
-    pub const NEEDS_FIELDS: &str = "the role of a table starts with the three lines `---`, `anthill: {fields: {answer: string}}` and `---`";
+    pub const NEEDS_FIELDS: &str = "the role of a table needs `fields` under `anthill` in its front matter: write `anthill: {fields: {answer: string}}` between two `---` lines";
 
     /// Returns the message for rows that would call a tool that writes, and have no key.
     pub fn needs_key(tool: &str) -> String {

@@ -28,6 +28,7 @@ use crate::job::provenance::ForkRequest;
 use crate::job::rows::BatchResults;
 use crate::job::run::{JobEnd, JobUpdate};
 use crate::job::spec::JobSpec;
+use crate::job::supervision::JobRestarts;
 use crate::job::table::{self, TableFormat};
 use crate::job::why::Why;
 use crate::knowledge::benefit::Benefit;
@@ -40,6 +41,7 @@ use crate::knowledge::report::{
 };
 use crate::knowledge::usage::{JobLessons, KindCost};
 use crate::knowledge::verdict::{JobVerdict, VerdictResponse};
+use crate::ports::actor_tree::{ActorRow, ActorTree};
 use crate::ports::calls::{CallAudit, CallAuditQuery, CallFilter, CallView};
 use crate::ports::clock::Timestamp;
 use crate::ports::cluster::Resources;
@@ -237,6 +239,16 @@ pub trait JobReads: Send + Sync {
         Box::pin(async move { Err(table::invalid(format!("{job_id} has no batch {batch}"))) })
     }
 
+    /// Returns the restarts of its tasks, and of those of its child jobs.
+    fn restarts(&self, _job_id: JobId) -> Answer<'_, JobRestarts> {
+        Box::pin(async { Ok(JobRestarts::default()) })
+    }
+
+    /// Returns the supervisors and actors that are alive, of one job with its children or of all.
+    fn actor_tree(&self, _job_id: Option<JobId>) -> Answer<'_, ActorTree> {
+        Box::pin(async { Ok(ActorTree::default()) })
+    }
+
     /// Returns the lessons that it has learned and used.
     fn lessons(&self, _job_id: JobId) -> Answer<'_, JobLessons> {
         Box::pin(async { Ok(JobLessons::default()) })
@@ -289,6 +301,11 @@ pub struct InvalidWork {
 
 /// Begins, resumes and ends jobs.
 pub trait JobControl: Send + Sync {
+    /// Kills the actor with this id, or the only one with this name, and returns it. Its supervisor restarts it.
+    fn crash(&self, actor: String) -> Answer<'_, ActorRow> {
+        Box::pin(async move { Err(UserError::new(&crate::codes::ACTOR_NOT_FOUND, actor)) })
+    }
+
     /// Accepts a job, and answers when it is durable.
     fn submit(&self, submission: Submission) -> Answer<'_, JobId>;
 

@@ -80,6 +80,9 @@ impl FromStr for Scope {
         };
         scope.ok_or_else(|| {
             let shown: String = text.chars().take(80).collect();
+            if !shown.contains(':') && shown.starts_with("job_") {
+                return format!("`{shown}` is no scope: `anthill job resume {shown}` continues a job, and `job:{shown}` names its hold");
+            }
             format!(
                 "invalid scope `{shown}`: expected `all`, `effects`, `draft`, `triggers`, `tenant:NAME`, `job:ID`, `bundle:NAME`, \
                  `role:NAME`, `tool:NAME` or `provider:NAME`"

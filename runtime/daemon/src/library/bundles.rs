@@ -9,6 +9,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::job::bundle::{BundleRef, WorkerRun};
 use anthill_contracts::job::conversation::CONVERSATION_TOOLS;
 use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::supervision::Supervision;
 use anthill_contracts::ports::tool::OwnTool;
 use anthill_supervisors::node::OpenBundle;
 use serde_json::json;
@@ -20,6 +21,9 @@ const AGENTS: &str = "/dev/null/agents";
 
 /// The node of the plan of an agent's bundle.
 pub(super) const NODE: &str = "rust-agent";
+
+/// The members of each lead, and how it supervises them.
+pub(super) type Teams = BTreeMap<String, (Vec<String>, Supervision)>;
 
 /// Returns the path that stands for an agent's bundle.
 pub(super) fn path_of(agent: &str) -> PathBuf {
@@ -34,13 +38,22 @@ pub(super) fn is_of_agent(spec: &JobSpec) -> bool {
 /// Returns the function by which a node opens these bundles.
 pub(super) fn opener(
     agents: &[String],
+    teams: &Teams,
     tools: BTreeMap<String, OwnTool>,
     worker: &WorkerRun,
 ) -> Result<OpenBundle, UserError> {
+    let mut named = teams
+        .iter()
+        .flat_map(|(lead, (members, _))| members.iter().chain([lead]));
+    if let Some(name) = named.find(|name| !agents.contains(name)) {
+        return Err(super::invalid(format!(
+            "a team names `{name}`, which is not an agent: add it with `Builder::agent`"
+        )));
+    }
     let mut own = BTreeMap::new();
     for agent in agents {
         let path = path_of(agent);
-        let bundle = bundles::with_tools(&path, Some(files_of(agent, &tools, worker)), &tools)?;
+        let bundle = bundles::with_tools(&path, Some(files_of(agent, teams, &tools, worker)), &tools)?;
         own.insert(path, bundle);
     }
     Ok(Arc::new(move |path| match own.get(path) {
@@ -49,20 +62,36 @@ pub(super) fn opener(
     }))
 }
 
-fn files_of(agent: &str, tools: &BTreeMap<String, OwnTool>, worker: &WorkerRun) -> Files {
-    // JSON is YAML.
-    let front = json!({
-        "description": "Runs in the application.",
-        "tools": tools.keys().map(String::as_str).chain(CONVERSATION_TOOLS).collect::<BTreeSet<_>>(),
-        "anthill": { "run": { "worker": worker }, "input": "none", "output": "json" },
-    });
+fn files_of(agent: &str, teams: &Teams, tools: &BTreeMap<String, OwnTool>, worker: &WorkerRun) -> Files {
     let plan = format!("[[nodes]]\nid = \"{NODE}\"\nkind = \"agent\"\nrole = \"{agent}\"\n");
-    Files::from([
+    let mut files = Files::from([
         (MANIFEST.to_owned(), format!("name = \"{agent}\"\n").into_bytes()),
-        (
-            format!("roles/{agent}.md"),
-            format!("---\n{front}\n---\n").into_bytes(),
-        ),
         ("plans/default.toml".to_owned(), plan.into_bytes()),
-    ])
+    ]);
+    let mut roles = vec![agent];
+    while let Some(role) = roles.pop() {
+        // JSON is YAML.
+        let mut front = json!({
+            "description": "Runs in the application.",
+            "tools": tools.keys().map(String::as_str).chain(CONVERSATION_TOOLS).collect::<BTreeSet<_>>(),
+            "anthill": { "run": { "worker": worker }, "input": "none", "output": "json" },
+        });
+        let team = teams.get(role);
+        if let Some((members, supervision)) = team {
+            front["anthill"]["delegates"] = json!(members);
+            front["anthill"]["supervise"] = json!(supervision);
+        }
+        let text = format!("---\n{front}\n---\n");
+        if files
+            .insert(format!("roles/{role}.md"), text.into_bytes())
+            .is_none()
+        {
+            roles.extend(
+                team.into_iter()
+                    .flat_map(|(members, _)| members)
+                    .map(String::as_str),
+            );
+        }
+    }
+    files
 }

@@ -26,7 +26,11 @@ pub(super) async fn join(
 ) -> Result<Cluster, UserError> {
     let node_id = crate::boot::new_node_id(&*clock);
     let Some((prompt, patient)) = database else {
-        return Ok(Cluster::alone(node_id, clock));
+        let cluster = Cluster::alone(node_id, clock);
+        cluster
+            .update_card(|card| card.name = config.cluster.name.clone().unwrap_or_default())
+            .await?;
+        return Ok(cluster);
     };
     let card = NodeCard {
         name: config.cluster.node_name(&config.data.dir),

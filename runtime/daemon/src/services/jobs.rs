@@ -48,6 +48,7 @@ use crate::services::rollouts::Rollouts;
 use anthill_supervisors::node::{CallClaim, JobRun, LedJob, Node};
 
 mod acting;
+mod actor_tree;
 mod audit;
 mod batches;
 mod bodies;

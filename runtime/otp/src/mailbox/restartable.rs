@@ -39,6 +39,14 @@ impl<M> RestartableMailbox<M> {
         self.current().clone().ok_or(MailError::Closed)
     }
 
+    /// Returns the number of messages that wait for the current actor.
+    pub fn backlog(&self) -> usize
+    where
+        M: Send + 'static,
+    {
+        self.current().as_ref().map_or(0, Mailbox::backlog)
+    }
+
     fn current(&self) -> MutexGuard<'_, Option<Mailbox<M>>> {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -565,3 +565,21 @@ def test_a_worker_gets_each_row_of_a_table_and_needs_a_key_to_write(client, run,
     client.result(job := run(handler, "", rows={"path": client.upload(file), "key": "id"}))
     assert client.table(job) == b"id;text;output;status;error\n007;a;A;succeeded;\n8;b;B;succeeded;\n"
     assert sorted(sent) == ["007", "8"]
+
+
+def test_a_read_that_keeps_failing_pauses_its_job(client, run):
+    outage = [ConnectionError("the database is restarting")]
+
+    def query():
+        if outage:
+            raise outage[0]
+        return "rows"
+
+    def handler(task) -> str:
+        return task.step("query", query, effect="read")
+
+    job = run(handler)
+    assert client.wait(job)["status"] == "paused"
+    outage.clear()
+    client.resume(job)
+    assert client.result(job, through_pauses=True) == "rows"

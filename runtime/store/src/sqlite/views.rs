@@ -492,7 +492,7 @@ pub(crate) fn tenant_costs(row: &rusqlite::Row<'_>) -> rusqlite::Result<(TenantI
 /// How many jobs have not ended. Left to itself, the engine would look up each of them.
 pub(crate) fn open_jobs(conn: &Connection) -> rusqlite::Result<OpenJobs> {
     let sql = "SELECT tenant, reason, count(*) FROM jobs INDEXED BY open_jobs
-               WHERE status IN ('running', 'paused') GROUP BY tenant, reason";
+               WHERE status IN ('running', 'paused') AND substr(job_id, 7, 4) <> CAST('chld' AS BLOB) GROUP BY tenant, reason";
     let mut statement = conn.prepare_cached(sql)?;
     let rows = statement.query_map([], |row| {
         let tenant = TenantId::try_from(row.get::<_, String>(0)?);

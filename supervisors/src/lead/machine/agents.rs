@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use anthill_actors::agent::{AgentKey, AgentKind};
 use anthill_actors::worker::WorkerTask;
-use anthill_contracts::id::ModelName;
+use anthill_contracts::id::{ModelName, TaskId};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::shape::Part;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::TaskState;
+use anthill_contracts::job::step::{StepKind, StepRecord};
 use anthill_contracts::job::task::ReasonCode;
 
 use super::assignment::{AgentPlan, AgentTask, author_of, level_of, routed, usual_model};
@@ -162,9 +163,43 @@ impl<B: Bugs> Lead<B> {
         if self.leftovers.contains(&agent.task_id) && self.phases.works(agent) {
             return self.dismiss(agent.task_id);
         }
-        if let Some(detail) = self.crashes().take_in(cx, agent, detail) {
-            self.fail(agent.task_id, ReasonCode::Poison, detail);
+        let task_id = agent.task_id;
+        if !self.crashes().take_in(agent) {
+            return;
         }
+        let is_supervised = self.supervisor_of(task_id).is_some();
+        // An agent whose write was in flight resumes first, to settle it.
+        if (is_supervised || self.is_supervised_by_parent_job(task_id)) && !self.has_open_write(task_id) {
+            return self.fail(task_id, ReasonCode::Poison, detail.to_owned());
+        }
+        match self.crashes().retry(cx, agent, detail) {
+            None if is_supervised => self.report_fault(task_id, ReasonCode::Poison, detail.to_owned()),
+            None => {}
+            Some(_) if self.has_failing_step(task_id) && !self.handles_failure(task_id) => {
+                self.record.release_all(task_id);
+                let detail =
+                    format!("a step keeps failing; resume the job when its cause is fixed: {detail}");
+                self.pause(ReasonCode::ProgramFailed, detail);
+            }
+            Some(detail) => self.fail(task_id, ReasonCode::Poison, detail),
+        }
+    }
+
+    /// Whether a program's latest step has failed, and has been run again and failed again, as in an outage. A failure that is only
+    /// replayed would not pass.
+    fn has_failing_step(&self, task_id: TaskId) -> bool {
+        let job = &self.record.job;
+        let steps = job.tasks.get(&task_id).map_or(&[][..], TaskState::own_steps);
+        let failed_tool = |step: &StepRecord| match &step.kind {
+            StepKind::Tool { tool, .. } => step.details.as_ref()?.failure.as_ref().map(|_| tool.clone()),
+            StepKind::Model { .. } => None,
+        };
+        let mut latest = steps.iter().rev().map(failed_tool);
+        let has_failed_again = latest
+            .next()
+            .flatten()
+            .is_some_and(|tool| latest.next().flatten() == Some(tool));
+        has_failed_again && !self.is_model(task_id) && job.table().is_none()
     }
 
     pub(super) fn crashes(&mut self) -> Crashes<'_> {

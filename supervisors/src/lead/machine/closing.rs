@@ -38,6 +38,13 @@ impl<B: Bugs> Lead<B> {
 
     /// Ends the job if nothing is left to do.
     pub(super) fn finish_if_complete(&mut self, cx: Cx) {
+        if self.supervisors.fatal.is_some() {
+            let is_over = self.record.job.children.open.is_empty() && self.has_concluded();
+            if let Some(detail) = self.supervisors.fatal.take_if(|_| is_over) {
+                self.fail_job(cx, ReasonCode::Poison, detail);
+            }
+            return;
+        }
         let is_over = self.failed_planning.is_some() || self.standing().is_complete();
         let is_over = is_over && self.record.job.children.open.is_empty();
         if !is_over || self.retrying || !self.leftovers.is_empty() || self.record.job.compensation.is_some() {

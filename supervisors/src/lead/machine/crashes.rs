@@ -11,11 +11,11 @@ use super::record::Record;
 use super::stalls::attempts_max;
 use super::{Cx, LeadStep, questions};
 
-/// Wait before the second attempt of a task whose worker crashed; doubles with each further crash.
-const BACKOFF_MS: u64 = 200;
+/// Wait after the second crash of a task; doubles with each further crash.
+const BACKOFF_MS: u64 = 400;
 
 /// Longest wait between two attempts.
-const BACKOFF_MS_MAX: u64 = 30_000;
+pub(super) const BACKOFF_MS_MAX: u64 = 30_000;
 
 /// Tasks whose agents have crashed.
 #[derive(Debug)]
@@ -28,19 +28,20 @@ pub(super) struct Crashes<'a> {
 }
 
 impl Crashes<'_> {
-    /// Books what the calls of an agent that has crashed may have cost, and has its task tried again. Answers why the task fails
-    /// where it has crashed too often.
-    pub(super) fn take_in(&mut self, cx: Cx, agent: AgentKey, detail: &str) -> Option<String> {
+    /// Books what the calls of a crashed agent may have cost. Returns whether this lead has to decide on its task.
+    pub(super) fn take_in(&mut self, agent: AgentKey) -> bool {
         if !self.phases.let_go(agent) {
-            return None;
+            return false;
         }
-        let task_id = agent.task_id;
         if !self.planted.forgets_calls {
-            self.record.book_lost(Some(task_id));
+            self.record.book_lost(Some(agent.task_id));
         }
-        if !self.starts_agents {
-            return None;
-        }
+        self.starts_agents
+    }
+
+    /// Retries a crashed agent's task from its recorded steps. Returns the reason instead if it has crashed too often.
+    pub(super) fn retry(&mut self, cx: Cx, agent: AgentKey, detail: &str) -> Option<String> {
+        let task_id = agent.task_id;
         let task = self.record.job.tasks.get(&task_id);
         let crashes = task.map_or(0, |task| task.crashes) + 1;
         if task.map_or(0, TaskState::lost_attempts) + 1 >= attempts_max(&self.record.job) {
@@ -72,10 +73,13 @@ impl Crashes<'_> {
     }
 }
 
-/// How long a task waits after this many crashes.
+/// How long a task waits after this many crashes. The first retry is immediate.
 fn backoff_ms(crashes: u32, random: u64) -> u64 {
+    let Some(doublings) = crashes.checked_sub(2) else {
+        return 0;
+    };
     let ceiling = BACKOFF_MS
-        .saturating_mul(1 << (crashes - 1).min(20))
+        .saturating_mul(1 << doublings.min(20))
         .min(BACKOFF_MS_MAX);
     // Half of the wait is fixed, half is drawn: crashed tasks do not come back in step.
     ceiling / 2 + random % (ceiling / 2 + 1)

@@ -33,6 +33,11 @@ const SUBTASKS_MAX: usize = 1024;
 
 const OVERDUE: &str = "its deadline has passed";
 
+/// Whether a restart may follow a subtask's failure. A deadline covers all restarts.
+pub(super) fn is_restartable(reason: ReasonCode, detail: &str) -> bool {
+    detail != OVERDUE && reason != ReasonCode::Cancelled
+}
+
 impl<B: Bugs> Lead<B> {
     /// Adds a subtask and returns its node's name, or the reason why the task may not delegate it.
     pub(super) fn delegate(
@@ -181,21 +186,20 @@ impl<B: Bugs> Lead<B> {
         };
         let task = &job.tasks[&task_id];
         let reason = task.reason.unwrap_or(ReasonCode::Defect);
-        // A restart would renew the node's own budget. A deadline covers all restarts.
+        let cause = task.detail.as_deref().unwrap_or_default().to_owned();
+        // A supervised member gets here only with a write in doubt, which its supervisor must not repeat.
+        let escalates = is_restartable(reason, &cause) && self.supervisor_of(task_id).is_some();
+        // A restart would renew the node's own budget.
         let may_restart = !node.is_relay()
-            && task.detail.as_deref() != Some(OVERDUE)
-            && reason != ReasonCode::Cancelled
+            && !escalates
+            && is_restartable(reason, &cause)
             && node.budget == Limits::default()
             && !forbids_retry(job, task_id);
         if may_restart && task.base().times < role.spec.restarts.unwrap_or(0) {
-            self.reopening().reopen(task_id, None);
-            self.wake(task_id);
-        } else if node.is_relay() || role.spec.required {
-            let detail = format!(
-                "it requires `{}`, which failed: {}",
-                node.id,
-                task.detail.as_deref().unwrap_or_default()
-            );
+            self.journal_restart(task_id, cause);
+            self.start_over(task_id, 0);
+        } else if node.is_relay() || role.spec.required || escalates {
+            let detail = format!("it requires `{}`, which failed: {cause}", node.id);
             self.dismiss(parent);
             self.fail(parent, reason, detail);
         }

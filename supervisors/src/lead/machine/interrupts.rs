@@ -11,9 +11,11 @@ use super::{Bugs, Lead};
 const CANCEL_WAIT_MS: u64 = 250;
 
 impl<B: Bugs> Lead<B> {
-    /// Whether a call is a new write of an interrupted turn. If so, its agent has been told to wait.
+    /// Whether a call is a new write of an interrupted turn, or of a team that is about to restart. If so, its agent has been told to wait.
     pub(super) fn awaits_cancel(&mut self, call: &Pending<'_>) -> bool {
-        let waits = self.is_interrupted && call.effect().writes() && !self.has_open_write(call.from.task_id);
+        let task_id = call.from.task_id;
+        let is_stopping = self.is_interrupted || self.awaits_restart(task_id);
+        let waits = is_stopping && call.effect().writes() && !self.has_open_write(task_id);
         if waits {
             self.order(call.from, CallOrder::Wait(CANCEL_WAIT_MS));
         }

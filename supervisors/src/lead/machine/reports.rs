@@ -289,7 +289,7 @@ impl<B: Bugs> Lead<B> {
     }
 
     /// Whether the plan provides for a task's failure, so that its job need not pause at the task's limits.
-    fn handles_failure(&self, task_id: TaskId) -> bool {
+    pub(super) fn handles_failure(&self, task_id: TaskId) -> bool {
         let node = self.record.job.node_of(task_id);
         node.is_some_and(|(_, node)| node.optional || node.part.is_some()) || self.compensates_on_failure()
     }

@@ -9,6 +9,7 @@ use anthill_contracts::job::event::{JobEvent, Reuse};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::store::Memo;
 
+use super::delegation::is_restartable;
 use super::ending::LeadState;
 use super::history::forbids_retry;
 use super::phases::TaskPhase;
@@ -23,6 +24,7 @@ impl<B: Bugs> Lead<B> {
         if self.record.job.compensation.is_some() {
             return;
         }
+        self.take_up_faults();
         if self.record.job.table().is_some() {
             // No row starts until the rows are loaded, with the writes that other jobs have made for them.
             self.retrying = self.record.job.retry_due;
@@ -64,6 +66,9 @@ impl<B: Bugs> Lead<B> {
             let Some(task_id) = self.phases.next_queued() else {
                 return;
             };
+            if self.awaits_group(task_id) || self.supervisors.fatal.is_some() {
+                continue;
+            }
             if self.record.job.is_blocked(task_id) {
                 self.park(task_id);
                 continue;
@@ -125,9 +130,22 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Fails a task and gives its reservations back.
-    pub(super) fn fail(&mut self, task_id: TaskId, reason: ReasonCode, mut detail: String) {
+    /// Fails a task and gives its reservations back, unless its supervisor restarts it.
+    pub(super) fn fail(&mut self, task_id: TaskId, reason: ReasonCode, detail: String) {
         self.record.release_all(task_id);
+        if is_restartable(reason, &detail)
+            && !self.has_open_write(task_id)
+            && self.supervisor_of(task_id).is_some()
+        {
+            return self.report_fault(task_id, reason, detail);
+        }
+        self.record_failure(task_id, reason, detail);
+        self.supervise_failure(task_id);
+        self.pause_failing_rows();
+        self.advance_nodes();
+    }
+
+    pub(super) fn record_failure(&mut self, task_id: TaskId, reason: ReasonCode, mut detail: String) {
         let is_retriable = matches!(reason, ReasonCode::Stalled | ReasonCode::CriticRejected);
         if is_retriable && forbids_retry(&self.record.job, task_id) {
             detail += "; it does not start over by itself, because it has made an irreversible call";
@@ -141,9 +159,6 @@ impl<B: Bugs> Lead<B> {
             reason,
             detail,
         });
-        self.supervise_failure(task_id);
-        self.pause_failing_rows();
-        self.advance_nodes();
     }
 
     pub(super) fn succeed(&mut self, task_id: TaskId, output: Option<Digest>) {

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use anthill_bundle::roles::Roles;
-use anthill_contracts::id::{TaskId, TenantId};
+use anthill_contracts::id::{JobId, TaskId, TenantId};
 use anthill_contracts::job::artifact::Review;
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::call::CallState;
@@ -15,11 +15,14 @@ use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::{JobState, TaskState};
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::job::trouble::is_clean;
+use anthill_contracts::job::trouble::{Trouble, is_clean};
 use anthill_contracts::labels;
 use anthill_contracts::ports::tool::ToolSpec;
+use anthill_otp::child_spec::{ChildKind, Strategy};
+use anthill_otp::metrics as otp_metrics;
+use tracing::warn;
 
-use crate::lead::machine::tier_end;
+use crate::lead::machine::{Lead, tier_end};
 use crate::metrics;
 
 /// Has everything that a run may count begin at 0. Its tenant, its bundle and its models may be new to the process.
@@ -62,6 +65,32 @@ pub(super) fn count(job: &JobState, events: &[JobEvent]) {
     }
 }
 
+/// Counts and logs the restarts of agents in a frame.
+pub(super) fn count_restarts(lead: &Lead, events: &[JobEvent]) {
+    let job = lead.job();
+    for event in events {
+        let JobEvent::TaskRetried { task_id, detail, .. } = event else {
+            continue;
+        };
+        let supervision = job
+            .parent_of(*task_id)
+            .and_then(|parent| lead.supervision_by(parent));
+        let strategy = supervision.unwrap_or_default().strategy.as_str();
+        otp_metrics::restarted(strategy, otp_metrics::AGENT);
+        let task = job.node_of(*task_id).map(|(_, node)| node.id.as_str());
+        let cause = Trouble::message(detail);
+        warn!(job_id = %job.job_id, %task_id, task, strategy, cause, "restarting an agent");
+    }
+}
+
+/// Counts and logs a restart of a job's blackboard.
+pub(super) fn blackboard_restarted(job_id: JobId, cause: &str) {
+    let kind = ChildKind::Worker.label();
+    otp_metrics::crashed(kind);
+    otp_metrics::restarted(Strategy::OneForOne.label(), kind);
+    warn!(%job_id, cause, "restarting the blackboard");
+}
+
 /// Counts what the steps of a frame have cost.
 pub(crate) fn count_spending(tenant: &TenantId, events: &[JobEvent]) {
     let costs = events.iter().filter_map(|event| match event {
@@ -78,11 +107,7 @@ pub(crate) fn count_spending(tenant: &TenantId, events: &[JobEvent]) {
 fn count_subtask(job: &JobState, event: &JobEvent) {
     let (task_id, name) = match event {
         JobEvent::TaskStarted { task_id, .. } => (task_id, "started"),
-        JobEvent::TaskRetried {
-            task_id,
-            reason: Some(_),
-            ..
-        } => (task_id, "restarted"),
+        JobEvent::TaskRetried { task_id, .. } => (task_id, "restarted"),
         JobEvent::TaskSucceeded { task_id, .. } => (task_id, "succeeded"),
         JobEvent::TaskFailed { task_id, .. } => (task_id, "failed"),
         _ => return,

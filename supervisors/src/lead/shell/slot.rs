@@ -15,6 +15,7 @@ use tokio::sync::{Notify, oneshot};
 
 use super::{LeadMessage, happened};
 use crate::lead::machine::{JobRequest, LeadInput};
+use crate::vitals::Vitals;
 
 /// What may be asked of a lead. Each stands above the ones before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,7 +45,9 @@ type Outcome = Result<(), UserError>;
 /// Shared by a node and the leads of one run of a job.
 #[derive(Default)]
 pub(crate) struct LeadSlot {
-    lead: RestartableMailbox<LeadMessage>,
+    pub(crate) lead: RestartableMailbox<LeadMessage>,
+    pub(crate) lead_vitals: Vitals,
+    pub(crate) blackboard_vitals: Vitals,
     request: Mutex<Option<ControlRequest>>,
     /// Wakes a run that has no lead.
     requested: Notify,

@@ -9,6 +9,7 @@ use anthill_contracts::ports::store::StoreError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::actor_tree;
 use super::routing::Router;
 use super::{JobService, peers, why};
 use crate::services::trail::Asked;
@@ -58,6 +59,12 @@ pub(super) fn serve(service: &JobService) {
     });
     on(service, peers::UNMET, |service, needs| async move {
         service.shared.unmet(&needs).await
+    });
+    for_callers(service, peers::TREE, |Router { acting, .. }, jobs| async move {
+        Ok(actor_tree::of_node(&acting.shared, &acting.caller, &jobs).await)
+    });
+    for_callers(service, peers::CRASH, |Router { acting, .. }, row| async move {
+        actor_tree::crash_here(&acting.shared, &acting.caller, &row).await
     });
     for_callers(service, peers::WHY, |Router { acting, .. }, job_id| async move {
         why::explain_here(&acting.wall, job_id).await

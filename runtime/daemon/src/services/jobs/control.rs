@@ -12,6 +12,7 @@ use anthill_contracts::job::forecast::Forecast;
 use anthill_contracts::job::provenance::ForkRequest;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::knowledge::verdict::{JobVerdict, VerdictResponse};
+use anthill_contracts::ports::actor_tree::ActorRow;
 use anthill_contracts::ports::calls::{CallRow, CallView};
 use anthill_contracts::ports::colony::{Answer, JobControl, Resumption, Submission};
 use anthill_contracts::ports::identity::{Caller, Role};
@@ -116,6 +117,11 @@ impl Control {
 }
 
 impl JobControl for Control {
+    fn crash(&self, actor: String) -> Answer<'_, ActorRow> {
+        let acting = &self.0.acting;
+        Box::pin(async move { super::actor_tree::crash(&acting.shared, &acting.wall, &actor).await })
+    }
+
     fn allows_self_approval(&self) -> Option<bool> {
         Some(self.0.acting.shared.node.allows_self_approval())
     }

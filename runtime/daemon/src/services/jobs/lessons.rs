@@ -19,8 +19,32 @@ pub(super) async fn of_job(wall: &Wall, root: JobId) -> Result<JobLessons, UserE
     let Leads::Own(shared) = job.leads() else {
         return Ok(JobLessons::default());
     };
-    let mut jobs = BTreeSet::from([root]);
     let mut used = BTreeSet::new();
+    let note = |event: &JobEvent| {
+        if let JobEvent::SignalExposed { receipt, .. } = event {
+            let shown = receipt
+                .exposures
+                .iter()
+                .filter(|one| one.kept && one.body.text().is_some());
+            used.extend(shown.map(|one| one.signal));
+        }
+    };
+    let (jobs, is_partial) = read_events(wall, root, note).await?;
+    let knowledge = shared.node.knowledge();
+    // Other nodes may have run its children.
+    knowledge.catch_up().await?;
+    let mut lessons = knowledge.lessons_of(jobs, used).await?;
+    lessons.partial = is_partial;
+    Ok(lessons)
+}
+
+/// Visits the events of a job and its child jobs. Returns those jobs, and whether some events were left out.
+pub(super) async fn read_events(
+    wall: &Wall,
+    root: JobId,
+    mut visit: impl FnMut(&JobEvent) + Send,
+) -> Result<(BTreeSet<JobId>, bool), UserError> {
+    let mut jobs = BTreeSet::from([root]);
     let mut unread = vec![(root, 1)];
     let mut frames_read = 0;
     while frames_read < FRAMES_MAX
@@ -30,26 +54,15 @@ pub(super) async fn of_job(wall: &Wall, root: JobId) -> Result<JobLessons, UserE
         frames_read += frames.len();
         unread.extend(frames.last().map(|last| (job_id, last.seq + 1)));
         for event in frames.iter().flat_map(|frame| &frame.events) {
-            match event {
-                JobEvent::SignalExposed { receipt, .. } => {
-                    let shown = receipt
-                        .exposures
-                        .iter()
-                        .filter(|one| one.kept && one.body.text().is_some());
-                    used.extend(shown.map(|one| one.signal));
-                }
-                // A child may not have been created yet.
-                JobEvent::ChildChanged { child, .. } if child.seq > 0 && jobs.insert(child.job_id) => {
-                    unread.push((child.job_id, 1));
-                }
-                _ => {}
+            visit(event);
+            // A child may not have been created yet.
+            if let JobEvent::ChildChanged { child, .. } = event
+                && child.seq > 0
+                && jobs.insert(child.job_id)
+            {
+                unread.push((child.job_id, 1));
             }
         }
     }
-    let knowledge = shared.node.knowledge();
-    // Other nodes may have run its children.
-    knowledge.catch_up().await?;
-    let mut lessons = knowledge.lessons_of(jobs, used).await?;
-    lessons.partial = !unread.is_empty();
-    Ok(lessons)
+    Ok((jobs, !unread.is_empty()))
 }

@@ -26,6 +26,10 @@ pub(super) const LIVE: &str = "job live";
 pub(super) const UNMET: &str = "job unmet";
 /// The topic of `node drain`.
 pub(super) const DRAIN: &str = "drain";
+/// Returns a node's supervision tree.
+pub(super) const TREE: &str = "actor tree";
+/// Crashes an actor.
+pub(super) const CRASH: &str = "actor crash";
 
 /// The outcome of a request to another node.
 pub(super) enum Forwarded<A> {

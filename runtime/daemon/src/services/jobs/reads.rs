@@ -8,13 +8,16 @@ use anthill_contracts::job::comparison::Comparison;
 use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::rows::BatchResults;
+use anthill_contracts::job::supervision::JobRestarts;
 use anthill_contracts::job::table::TableFormat;
 use anthill_contracts::job::why::Why;
 use anthill_contracts::knowledge::usage::JobLessons;
+use anthill_contracts::ports::actor_tree::ActorTree;
 use anthill_contracts::ports::calls::{CallAudit, CallAuditQuery, CallFilter, CallView};
 use anthill_contracts::ports::colony::{Answer, BatchFilter, JobReads, JobUpdates, JobView};
 use anthill_contracts::ports::store::{ArtifactRow, AuditReport, JobFilter, StepRow, TaskRow};
 
+use super::leads::Leads;
 use super::wall::Wall;
 use super::watching::Watching;
 use super::{audit, calls, comparing, why};
@@ -77,6 +80,23 @@ impl JobReads for Reads {
 
     fn batch(&self, job_id: JobId, batch: usize) -> Answer<'_, BatchResults> {
         Box::pin(super::batches::results(&self.0, job_id, batch))
+    }
+
+    fn restarts(&self, job_id: JobId) -> Answer<'_, JobRestarts> {
+        Box::pin(async move {
+            let mut restarts = JobRestarts::default();
+            super::lessons::read_events(&self.0, job_id, |event| restarts.apply(event)).await?;
+            Ok(restarts)
+        })
+    }
+
+    fn actor_tree(&self, job_id: Option<JobId>) -> Answer<'_, ActorTree> {
+        Box::pin(async move {
+            match self.0.leads() {
+                Leads::Own(shared) => super::actor_tree::of_cluster(shared, &self.0, job_id).await,
+                Leads::Other(..) => Ok(ActorTree::default()),
+            }
+        })
     }
 
     fn lessons(&self, job_id: JobId) -> Answer<'_, JobLessons> {

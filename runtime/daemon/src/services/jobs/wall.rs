@@ -77,6 +77,11 @@ impl Wall {
         &self.caller
     }
 
+    /// Returns who leads the jobs.
+    pub(super) fn leads(&self) -> &Leads {
+        &self.behind.leads
+    }
+
     /// Whether a job exists for the caller. A shadow does only for an operator, and is in no list.
     fn sees(&self, job_id: JobId, tenant: &TenantId) -> bool {
         self.caller.sees(tenant) && (!job_id.is_shadow() || self.caller.role >= Role::Operator)

@@ -46,7 +46,7 @@ pub(super) fn local(jobs: &JobService, turns: &Turns) -> Activities {
     for (tenant, jobs) in jobs.running() {
         all.entry(tenant).or_default().jobs = jobs as u64;
     }
-    for job in jobs.led() {
+    for job in jobs.led().into_iter().filter(|job| !job.job_id.is_child()) {
         all.entry(job.tenant).or_default().running += u64::from(!job.only_waits);
     }
     for (tenant, activity) in &mut all {

@@ -9,8 +9,9 @@ fn the_wait_grows_up_to_the_bound() {
             .map(|random| backoff_ms(crashes, random))
             .max()
     };
-    assert_eq!(longest(1), Some(BACKOFF_MS));
-    assert_eq!(longest(2), Some(2 * BACKOFF_MS));
+    assert_eq!(longest(1), Some(0));
+    assert_eq!(longest(2), Some(BACKOFF_MS));
+    assert_eq!(longest(3), Some(2 * BACKOFF_MS));
     for crashes in [16, u32::MAX] {
         assert_eq!(longest(crashes), Some(BACKOFF_MS_MAX));
     }

@@ -333,7 +333,9 @@ impl Facts {
                 let text = if self.detail().starts_with(TASK_AT_STEP_LIMIT) {
                     self.detail()
                 } else {
-                    format!("the job reached its {dimension} limit: it has spent {spent}{}", tries.unwrap_or_default())
+                    let detail = self.job.detail.as_deref().unwrap_or_default();
+                    let need = detail.find("the next call must reserve").map(|at| format!(", and {}", &detail[at..]));
+                    format!("the job reached its {dimension} limit: it has spent {spent}{}", need.or(tries).unwrap_or_default())
                 };
                 vec![Reason {
                     since,

@@ -1,0 +1,90 @@
+//! Routes of the live supervision tree and of restarts, and the lines in which the tree is drawn.
+
+use anthill_contracts::id::JobId;
+use anthill_contracts::job::supervision::JobRestarts;
+use anthill_contracts::ports::actor_tree::{ActorRow, ActorTree};
+use anthill_contracts::ports::identity::Role;
+use axum::Json;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::extract::{InBody, InPath, InQuery, Session};
+use crate::problem::Problem;
+use crate::route::Route;
+use crate::wire::JobPath;
+
+/// Selects a part of the live tree.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct ActorsQuery {
+    /// Only this job and its child jobs.
+    pub(crate) job: Option<JobId>,
+}
+
+/// Names an actor.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ActorChoice {
+    /// Its id in the tree, or its name or role if no other actor has that.
+    pub(crate) actor: String,
+}
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        Route::get(
+            "/v1/tree",
+            Role::Viewer,
+            "Show the live supervisors and actors of each node",
+            tree,
+        )
+        .query::<ActorsQuery>()
+        .answers::<ActorTree>(),
+        Route::post(
+            "/v1/tree/crash",
+            Role::Operator,
+            "Crash one actor, which its supervisor then restarts",
+            crash,
+        )
+        .takes::<ActorChoice>()
+        .answers::<ActorRow>(),
+        Route::get(
+            "/v1/jobs/{job_id}/restarts",
+            Role::Viewer,
+            "List the restarted tasks of a job, with their last causes",
+            restarts,
+        )
+        .answers::<JobRestarts>(),
+    ]
+}
+
+async fn tree(session: Session, InQuery(query): InQuery<ActorsQuery>) -> Result<Json<ActorTree>, Problem> {
+    Ok(Json(session.colony.jobs.actor_tree(query.job).await?))
+}
+
+async fn crash(session: Session, InBody(choice): InBody<ActorChoice>) -> Result<Json<ActorRow>, Problem> {
+    Ok(Json(session.colony.control.crash(choice.actor).await?))
+}
+
+async fn restarts(session: Session, InPath(at): InPath<JobPath>) -> Result<Json<JobRestarts>, Problem> {
+    Ok(Json(session.colony.jobs.restarts(at.job_id).await?))
+}
+
+/// Returns the lines that go before the name of each row.
+pub fn branches(rows: &[ActorRow]) -> Vec<String> {
+    // From the last row up: for each depth, whether a later row continues its line.
+    let mut continues: Vec<bool> = Vec::new();
+    let mut lines = Vec::new();
+    for row in rows.iter().rev() {
+        continues.resize(row.depth + 1, false);
+        let glyphs = (1..=row.depth).map(|depth| match (depth == row.depth, continues[depth]) {
+            (true, true) => "├ ",
+            (true, false) => "└ ",
+            (false, true) => "│ ",
+            (false, false) => "  ",
+        });
+        lines.push(glyphs.collect());
+        continues[row.depth] = true;
+    }
+    lines.reverse();
+    lines
+}

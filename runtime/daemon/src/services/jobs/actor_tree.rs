@@ -1,0 +1,159 @@
+//! The live supervision trees of a cluster's nodes, as one caller may see them, and crashes on request.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::{JobId, NodeId};
+use anthill_contracts::ports::actor_tree::{ActorRow, ActorTree, NodeTree};
+use anthill_contracts::ports::identity::{Caller, Role};
+use anthill_contracts::ports::operations::AuditEntry;
+use futures::future::join_all;
+
+use super::wall::{Wall, require_role};
+use super::{Shared, peers};
+use crate::services::trail::Asked;
+
+/// The time for which another node is waited for. It is longer than a node waits for its leads.
+const REPLY_WAIT: Duration = Duration::from_secs(4);
+
+/// Maximum number of ids that an error lists.
+const LISTED_MAX: usize = 5;
+
+/// The jobs to show; all if there is no set.
+pub(super) type JobSet = Option<BTreeSet<JobId>>;
+
+/// Returns the trees of all nodes, with all jobs or with one and its children.
+pub(super) async fn of_cluster(
+    shared: &Shared,
+    wall: &Wall,
+    job_id: Option<JobId>,
+) -> Result<ActorTree, UserError> {
+    let mut jobs = None;
+    if let Some(job_id) = job_id {
+        let tasks = wall
+            .pass(job_id)
+            .await?
+            .tasks_at(anthill_contracts::ports::store::ALL_ROWS)
+            .await?;
+        let children = tasks.iter().filter_map(|task| Some(task.child.as_ref()?.job_id));
+        jobs = Some(children.chain([job_id]).collect());
+    }
+    let cards = shared.cluster.cards();
+    let others = cards
+        .iter()
+        .filter(|(node, _)| **node != shared.cluster.node_id());
+    let others = others.map(|(node, card)| of_peer(shared, (*node, &card.name), wall.caller(), &jobs));
+    let (own, others) = tokio::join!(of_node(shared, wall.caller(), &jobs), join_all(others));
+    let mut tree = ActorTree::default();
+    tree.nodes = others;
+    tree.nodes.push(own);
+    tree.nodes.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(tree)
+}
+
+/// Returns the tree of this node.
+pub(super) async fn of_node(shared: &Shared, caller: &Caller, jobs: &JobSet) -> NodeTree {
+    let card = shared.cluster.card();
+    let name = if card.name.is_empty() { "local" } else { &card.name };
+    let shows = |job_id: JobId, tenant: &_| {
+        caller.sees(tenant)
+            && (!job_id.is_shadow() || caller.role >= Role::Operator)
+            && jobs.as_ref().is_none_or(|jobs| jobs.contains(&job_id))
+    };
+    shared.node.actor_tree(name, caller.tenant.is_none(), shows).await
+}
+
+async fn of_peer(shared: &Shared, (node, name): (NodeId, &str), caller: &Caller, jobs: &JobSet) -> NodeTree {
+    let asking = tokio::time::timeout(REPLY_WAIT, shared.forward((node, peers::TREE), caller, jobs));
+    let error = match asking.await.map(peers::Forwarded::into_result) {
+        Ok(Ok(tree)) => return tree,
+        Ok(Err(problem)) => problem.message,
+        Err(_) => "it did not respond".to_owned(),
+    };
+    let mut tree = NodeTree::default();
+    tree.node_id = Some(node);
+    name.clone_into(&mut tree.name);
+    tree.error = Some(error);
+    tree
+}
+
+/// Crashes an actor of the caller's tree, once that is in the audit log.
+pub(super) async fn crash(shared: &Shared, wall: &Wall, actor: &str) -> Result<ActorRow, UserError> {
+    let caller = wall.caller();
+    require_role(caller, Role::Operator)?;
+    let job_id = actor
+        .split([':', '/'])
+        .next()
+        .and_then(|first| first.parse().ok());
+    let (node, row) = find(&of_cluster(shared, wall, job_id).await?, actor)?;
+    let mut asked = Asked::default();
+    if let Some(control) = &shared.control {
+        let id = row.id.as_deref().unwrap_or(actor);
+        let mut entry = AuditEntry::new((caller, shared.clock.now()), "tree crash", id, AuditEntry::ASKED);
+        entry.tenant.clone_from(&row.tenant);
+        asked = Asked::record(Arc::clone(control), entry).await?;
+    }
+    let crashed = match node.filter(|node| *node != shared.node.id()) {
+        Some(node) => shared
+            .forward((node, peers::CRASH), caller, &row)
+            .await
+            .into_result(),
+        None => crash_here(shared, caller, &row).await,
+    };
+    asked.settled(crashed).await.map(|()| row)
+}
+
+/// Crashes an actor of this node.
+pub(super) async fn crash_here(shared: &Shared, caller: &Caller, row: &ActorRow) -> Result<(), UserError> {
+    if shared
+        .node
+        .crash(row, format!("crashed on request (caller: {})", caller.name))
+        .await
+    {
+        tracing::warn!(actor = row.id, by = caller.name, "crashed an actor on request");
+        return Ok(());
+    }
+    let message = format!(
+        "`{}` has no running actor now: it waits, restarts or has ended",
+        row.name
+    );
+    Err(UserError::new(&codes::ACTOR_NOT_FOUND, message))
+}
+
+/// Returns the one actor that has this id, name or role, and its node.
+fn find(tree: &ActorTree, actor: &str) -> Result<(Option<NodeId>, ActorRow), UserError> {
+    let rows = tree
+        .nodes
+        .iter()
+        .flat_map(|node| node.actors.iter().map(|row| (node.node_id, row)));
+    let found: Vec<_> = rows
+        .filter(|(_, row)| {
+            row.id
+                .as_ref()
+                .is_some_and(|id| id == actor || row.name == actor || row.role.as_deref() == Some(actor))
+        })
+        .collect();
+    match found[..] {
+        [(node, row)] => Ok((node, row.clone())),
+        [] => Err(UserError::new(
+            &codes::ACTOR_NOT_FOUND,
+            format!("no actor `{actor}` is in the tree"),
+        )),
+        _ => {
+            let ids: Vec<&str> = found
+                .iter()
+                .filter_map(|(_, row)| row.id.as_deref())
+                .take(LISTED_MAX)
+                .collect();
+            let message = format!(
+                "{} actors are named `{actor}`, such as {}",
+                found.len(),
+                ids.join(", ")
+            );
+            Err(UserError::new(&codes::ACTOR_NOT_FOUND, message))
+        }
+    }
+}

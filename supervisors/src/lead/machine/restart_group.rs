@@ -1,0 +1,116 @@
+//! Asks the `otp` machine which members of a group restart.
+//!
+//! The lead stops and starts tasks through its journal, so here every stop and start completes at once.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use anthill_contracts::job::supervision::{RestartStrategy, Supervision};
+use anthill_otp::child_spec::{ChildId, ChildSpec, Strategy, SupervisorSpec};
+use anthill_otp::strategy::{CallerId, Command, Cx, Exit, Incarnation, Input, Machine, Output, Slot};
+
+/// The members of one supervisor, and its recent restarts.
+#[derive(Debug, Clone)]
+pub(super) struct RestartGroup<K> {
+    machine: Machine<K>,
+    members: Vec<(K, Slot, Incarnation)>,
+    now: Duration,
+    /// The time spent in backoff. If it counted, a long backoff would keep the limit from ever being reached.
+    waited: Duration,
+}
+
+impl<K: Copy + Eq + ToString> RestartGroup<K> {
+    pub(super) fn new(supervision: Supervision) -> Self {
+        let strategy = match supervision.strategy {
+            RestartStrategy::OneForAll => Strategy::OneForAll,
+            RestartStrategy::RestForOne => Strategy::RestForOne,
+            _ => Strategy::OneForOne,
+        };
+        let spec = SupervisorSpec::new("members")
+            .strategy(strategy)
+            .intensity(supervision.restarts, supervision.within.duration())
+            .children_max(usize::MAX);
+        let mut group = Self {
+            machine: Machine::new(spec, Vec::new()).expect("a supervisor without children is valid"),
+            members: Vec::new(),
+            now: Duration::ZERO,
+            waited: Duration::ZERO,
+        };
+        group.feed(Input::Begin);
+        group
+    }
+
+    /// Returns the members that restart because one has crashed, in their order, or `None` if that exceeds the limit. `open` lists
+    /// the unfinished members in their order.
+    pub(super) fn on_crash(&mut self, now: Duration, open: &[K], crashed: K) -> Option<Vec<K>> {
+        self.now = self.now.max(now.saturating_sub(self.waited));
+        let id = |member: K| ChildId::new(member.to_string());
+        let finished: Vec<_> = self
+            .members
+            .extract_if(.., |(member, ..)| !open.contains(member))
+            .collect();
+        for (member, ..) in finished {
+            self.command(Command::Terminate { id: id(member) });
+            self.command(Command::Delete { id: id(member) });
+        }
+        for member in open {
+            // The machine refuses a member that it has already.
+            self.command(Command::Add {
+                spec: ChildSpec::worker(id(*member)),
+                payload: *member,
+            });
+        }
+        let (_, slot, incarnation) = *self.members.iter().find(|(member, ..)| *member == crashed)?;
+        let started = self.feed(Input::ChildExited {
+            slot,
+            incarnation,
+            exit: Exit::Killed,
+        });
+        (!self.machine.is_ending()).then_some(started)
+    }
+
+    /// Keeps a backoff out of the period.
+    pub(super) fn note_backoff(&mut self, wait: Duration) {
+        self.waited += wait;
+    }
+
+    fn command(&mut self, command: Command<K>) {
+        let caller = CallerId(0);
+        self.feed(Input::Command { caller, command });
+    }
+
+    /// Runs the machine until it rests, and returns the members that it has started.
+    fn feed(&mut self, input: Input<K>) -> Vec<K> {
+        let cx = Cx {
+            now: self.now,
+            random: 0,
+        };
+        let mut inputs = VecDeque::from([input]);
+        let mut started = Vec::new();
+        while let Some(input) = inputs.pop_front() {
+            let mut outputs = Vec::new();
+            self.machine.step(cx, input, &mut outputs);
+            for output in outputs {
+                match output {
+                    Output::Start {
+                        slot,
+                        incarnation,
+                        payload,
+                    } => {
+                        self.members.retain(|(member, ..)| *member != payload);
+                        self.members.push((payload, slot, incarnation));
+                        started.push(payload);
+                        inputs.push_back(Input::ChildStarted { slot, incarnation });
+                    }
+                    Output::Stop { slot, incarnation } => inputs.push_back(Input::ChildExited {
+                        slot,
+                        incarnation,
+                        exit: Exit::Shutdown,
+                    }),
+                    _ => {}
+                }
+            }
+        }
+        started
+    }
+}

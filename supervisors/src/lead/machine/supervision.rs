@@ -1,0 +1,344 @@
+//! Restarts by the strategy of a role with `supervise`, and of the blackboard.
+//!
+//! A group restarts in one frame, which it cannot while one of its members writes. A fault that has to wait is journaled as a retry, from
+//! which the next lead learns that the restart is still due.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anthill_contracts::id::TaskId;
+use anthill_contracts::job::budget::Limits;
+use anthill_contracts::job::call::CallState;
+use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::supervision::Supervision;
+use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::job::wait::Wanted;
+
+use super::coordination::open_waits;
+use super::crashes::BACKOFF_MS_MAX;
+use super::ending::{Closing, LeadState};
+use super::history::{forbids_retry, relayed_writes};
+use super::parts::{calls_below, is_unsettled, lineage};
+use super::phases::TaskPhase;
+use super::restart_group::RestartGroup;
+use super::{Bugs, Lead, LeadStep};
+
+/// The default wait before a member's second restart.
+const BACKOFF_MS: u64 = 1000;
+
+/// A member that fails slowly never reaches the limit of a period, and each attempt costs money. So its restarts in all are limited
+/// too: to this many times that limit, or to the minimum.
+const PERIODS_MAX: u32 = 4;
+const RESTARTS_IN_ALL_MIN: u32 = 20;
+
+/// The restarts of a blackboard that a job allows within a minute.
+const BLACKBOARD_RESTARTS_MAX: u32 = 3;
+
+/// The crash or failure of a member.
+#[derive(Debug, Clone)]
+struct Fault {
+    member: TaskId,
+    reason: ReasonCode,
+    detail: String,
+}
+
+/// The supervisors that a lead runs. They end with it, as a supervisor's count of restarts does in OTP.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Supervisors {
+    /// By the task that has delegated the members.
+    teams: BTreeMap<TaskId, RestartGroup<TaskId>>,
+    /// The faults whose groups still write.
+    pending: Vec<Fault>,
+    blackboard: Option<RestartGroup<&'static str>>,
+    /// The number of versions that tasks had posted when the blackboard last crashed.
+    versions_at_crash: usize,
+    /// The reason why the job fails once its children have ended.
+    pub(super) fatal: Option<String>,
+}
+
+impl<B: Bugs> Lead<B> {
+    /// Returns how a task supervises its members, if its role has chosen.
+    pub(crate) fn supervision_by(&self, task_id: TaskId) -> Option<Supervision> {
+        self.roles.bundle().supervision(&self.role_of(task_id)?.name)
+    }
+
+    /// Returns the task that supervises a member by its own strategy.
+    pub(super) fn supervisor_of(&self, member: TaskId) -> Option<(TaskId, Supervision)> {
+        let parent = self.record.job.parent_of(member)?;
+        let supervision = self.supervision_by(parent)?;
+        (self.is_awaited(member) && self.state != LeadState::Closing(Closing::Cancel))
+            .then_some((parent, supervision))
+    }
+
+    /// Whether a task is the work of a child job whose parent restarts it by its own strategy.
+    pub(super) fn is_supervised_by_parent_job(&self, task_id: TaskId) -> bool {
+        let job = &self.record.job;
+        let role = job.parent().and_then(|parent| parent.above.first());
+        role.is_some_and(|role| self.roles.bundle().supervision(role).is_some())
+            && job.parent_of(task_id).is_none()
+    }
+
+    /// Hands a member's crash or failure to its supervisor.
+    pub(super) fn report_fault(&mut self, member: TaskId, reason: ReasonCode, detail: String) {
+        let cause = detail.clone();
+        self.supervisors.pending.retain(|fault| fault.member != member);
+        self.supervisors.pending.push(Fault {
+            member,
+            reason,
+            detail,
+        });
+        self.settle_faults();
+        if self
+            .supervisors
+            .pending
+            .iter()
+            .any(|fault| fault.member == member)
+        {
+            self.journal_fault(member, &cause);
+        }
+    }
+
+    /// Takes over the faults that an earlier lead has journaled and not settled.
+    pub(super) fn take_up_faults(&mut self) {
+        let job = &self.record.job;
+        let members = job
+            .retried
+            .iter()
+            .filter(|member| self.supervisor_of(**member).is_some());
+        let faults = members.map(|member| Fault {
+            member: *member,
+            reason: ReasonCode::Poison,
+            detail: job.restarts.tasks[member].last_cause.clone(),
+        });
+        self.supervisors.pending = faults.collect();
+    }
+
+    /// Whether a member has crashed or failed, and waits for its group. One whose write is in flight has to run, to settle it.
+    pub(super) fn awaits_group(&self, member: TaskId) -> bool {
+        self.supervisors
+            .pending
+            .iter()
+            .any(|fault| fault.member == member)
+            && !self.has_open_write(member)
+    }
+
+    /// Whether a task belongs to a team that restarts as soon as its writes in flight have ended.
+    pub(super) fn awaits_restart(&self, task_id: TaskId) -> bool {
+        let job = &self.record.job;
+        let mut parents = self
+            .supervisors
+            .pending
+            .iter()
+            .filter_map(|fault| job.parent_of(fault.member));
+        parents.any(|parent| {
+            lineage(job, task_id).any(|above| above == parent)
+                && calls_below(job, parent).any(|entry| entry.state == CallState::Prepared)
+        })
+    }
+
+    /// Restarts or escalates for each fault whose group has no write open.
+    pub(super) fn settle_faults(&mut self) {
+        for fault in std::mem::take(&mut self.supervisors.pending) {
+            if !self.settle_fault(&fault) {
+                self.supervisors.pending.push(fault);
+            }
+        }
+    }
+
+    /// Returns false if the fault has to wait for a write.
+    fn settle_fault(&mut self, fault: &Fault) -> bool {
+        let Some((parent, supervision)) = self.supervisor_of(fault.member) else {
+            return true;
+        };
+        let open = self.open_members(parent);
+        if !open.contains(&fault.member) {
+            return true;
+        }
+        let known = self.supervisors.teams.get(&parent).cloned();
+        let mut group = known.unwrap_or_else(|| RestartGroup::new(supervision));
+        let Some(mut members) = group.on_crash(Duration::from_millis(self.record.now.0), &open, fault.member)
+        else {
+            let why = format!(
+                "that exceeds its limit of restarts ({} in {})",
+                supervision.restarts, supervision.within
+            );
+            self.escalate(parent, fault, &why);
+            return true;
+        };
+        let job = &self.record.job;
+        members.retain(|member| *member == fault.member || job.tasks[member].has_begun());
+        if members.iter().any(|member| self.has_unsettled_write(*member)) {
+            return false;
+        }
+        if let Some(why) = members
+            .iter()
+            .find_map(|member| self.obstacle_to_restart(*member))
+        {
+            self.escalate(parent, fault, &why);
+            return true;
+        }
+        let earlier = job
+            .restarts
+            .tasks
+            .get(&fault.member)
+            .map_or(0, |restarts| restarts.count);
+        let most = supervision
+            .restarts
+            .saturating_mul(PERIODS_MAX)
+            .max(RESTARTS_IN_ALL_MIN);
+        if earlier >= most {
+            self.escalate(parent, fault, &format!("it has been restarted {most} times"));
+            return true;
+        }
+        let wait_ms = backoff_ms(supervision, earlier);
+        group.note_backoff(Duration::from_millis(wait_ms));
+        self.supervisors.teams.insert(parent, group);
+        let beside = format!(
+            "`{}` failed, and the strategy is {}",
+            self.name_of(fault.member),
+            supervision.strategy.as_str()
+        );
+        for member in members {
+            self.dismiss(member);
+            let is_cause = member == fault.member;
+            self.journal_fault(member, if is_cause { &fault.detail } else { &beside });
+            if is_cause && fault.reason != ReasonCode::Poison {
+                self.record_failure(member, fault.reason, fault.detail.clone());
+            }
+            self.start_over(member, wait_ms);
+        }
+        self.advance_nodes();
+        true
+    }
+
+    /// Journals the cause of a member's restart, unless that is done already.
+    fn journal_fault(&mut self, member: TaskId, cause: &str) {
+        if !self.record.job.retried.contains(&member) {
+            self.journal_restart(member, cause.to_owned());
+        }
+    }
+
+    pub(super) fn journal_restart(&mut self, task_id: TaskId, detail: String) {
+        self.record.emit(JobEvent::TaskRetried {
+            task_id,
+            attempt: self.record.job.tasks[&task_id].attempt,
+            detail,
+            reason: None,
+        });
+    }
+
+    /// Has a task start without its earlier steps.
+    pub(super) fn start_over(&mut self, task_id: TaskId, wait_ms: u64) {
+        self.reopening().reopen(task_id, None);
+        self.supervisors.teams.remove(&task_id);
+        self.supervisors.pending.retain(|fault| fault.member != task_id);
+        if wait_ms > 0 && self.state == LeadState::Working {
+            self.phases.enter(task_id, TaskPhase::BackingOff);
+            self.record.hold(LeadStep::ArmBackoff { task_id, wait_ms });
+        } else {
+            self.wake(task_id);
+        }
+    }
+
+    /// Fails a member and its supervisor, whose other members are then cancelled.
+    fn escalate(&mut self, parent: TaskId, fault: &Fault, why: &str) {
+        self.dismiss(fault.member);
+        self.record_failure(fault.member, fault.reason, fault.detail.clone());
+        let detail = format!(
+            "its member `{}` failed, and {why}: {}",
+            self.name_of(fault.member),
+            fault.detail
+        );
+        self.dismiss(parent);
+        self.fail(parent, fault.reason, detail);
+    }
+
+    /// Returns the unfinished subtasks for which a task waits, in the order of their delegation.
+    fn open_members(&self, parent: TaskId) -> Vec<TaskId> {
+        let job = &self.record.job;
+        let waits = open_waits(job).filter(|wait| wait.task_id == parent);
+        let mut nodes: Vec<usize> = waits.filter_map(|wait| job.node_index(wait.subtask()?)).collect();
+        nodes.sort_unstable();
+        let tasks = nodes
+            .into_iter()
+            .filter_map(|index| job.nodes[index].tasks.first().copied());
+        tasks
+            .filter(|task_id| !job.tasks[task_id].status.is_terminal())
+            .collect()
+    }
+
+    /// Whether a write of a member or its subtasks is in flight or in doubt. In a child job, the parent makes the writes.
+    fn has_unsettled_write(&self, member: TaskId) -> bool {
+        let job = &self.record.job;
+        let awaits_parent = open_waits(job).any(|wait| {
+            matches!(wait.wanted, Wanted::Parent(_))
+                && lineage(job, wait.task_id).any(|above| above == member)
+        });
+        calls_below(job, member).any(is_unsettled)
+            || awaits_parent && relayed_writes(job, member).next().is_some()
+    }
+
+    fn obstacle_to_restart(&self, member: TaskId) -> Option<String> {
+        let job = &self.record.job;
+        let why = if forbids_retry(job, member) {
+            "after its irreversible write"
+        } else if job.node_of(member)?.1.budget == Limits::default() {
+            return None;
+        } else {
+            "below a plan node with its own budget"
+        };
+        Some(format!("`{}` cannot start over {why}", self.name_of(member)))
+    }
+
+    fn name_of(&self, task_id: TaskId) -> &str {
+        self.record.job.node_of(task_id).map_or("", |(_, node)| &node.id)
+    }
+
+    /// Restarts the blackboard from the journal. If it keeps crashing, the job fails.
+    pub(super) fn on_blackboard_ended(&mut self) {
+        let blackboard = self.blackboard();
+        self.record.hold(blackboard);
+        // A blackboard that takes versions between its crashes still lets the job end.
+        let versions = self
+            .record
+            .job
+            .tasks
+            .values()
+            .map(|task| task.versions.len())
+            .sum();
+        if std::mem::replace(&mut self.supervisors.versions_at_crash, versions) != versions {
+            self.supervisors.blackboard = None;
+        }
+        let limit = Supervision::default().limit(BLACKBOARD_RESTARTS_MAX, Duration::from_mins(1));
+        let group = self
+            .supervisors
+            .blackboard
+            .get_or_insert_with(|| RestartGroup::new(limit));
+        let now = Duration::from_millis(self.record.now.0);
+        if group.on_crash(now, &["blackboard"], "blackboard").is_some() {
+            return;
+        }
+        self.supervisors.blackboard = None;
+        if self.state == LeadState::Working && self.record.job.compensation.is_none() {
+            let detail =
+                format!("the blackboard crashed more than {BLACKBOARD_RESTARTS_MAX} times within a minute");
+            self.supervisors.fatal = Some(detail);
+            for task_id in self.standing().unended_tasks() {
+                self.dismiss(task_id);
+            }
+            self.cancel_open_tasks(ReasonCode::Poison);
+        }
+    }
+}
+
+/// Returns the wait of a member that was restarted this often before.
+fn backoff_ms(supervision: Supervision, earlier: u32) -> u64 {
+    let (first, doublings) = match supervision.backoff {
+        Some(first) => (first.0, earlier),
+        None if earlier == 0 => return 0,
+        None => (BACKOFF_MS, earlier - 1),
+    };
+    first
+        .saturating_mul(1 << doublings.min(20))
+        .min(BACKOFF_MS_MAX.max(first))
+}

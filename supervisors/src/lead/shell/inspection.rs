@@ -1,0 +1,49 @@
+//! Shows a lead's agents in the live tree, and crashes one on request.
+
+use anthill_contracts::id::TaskId;
+use anthill_contracts::ports::actor_tree::ActorRow;
+
+use super::LeadShell;
+
+/// Maximum number of agents of one job in the tree.
+const AGENTS_MAX: usize = 200;
+
+/// The part of the live tree that only a lead knows.
+#[derive(Debug, Default)]
+pub(crate) struct LeadView {
+    pub(crate) job_name: String,
+    pub(crate) agents: Vec<ActorRow>,
+    pub(crate) omitted: usize,
+}
+
+impl LeadShell {
+    pub(super) fn view(&self) -> LeadView {
+        let (mut agents, omitted) = self.machine.agent_rows(AGENTS_MAX);
+        for row in &mut agents {
+            let key = row.task_id.and_then(|task_id| self.machine.agent_of(task_id));
+            row.mailbox = key
+                .and_then(|key| self.registry.handle(key))
+                .map(|agent| agent.backlog() as u64);
+        }
+        let spec = self.machine.job().spec.as_ref();
+        LeadView {
+            job_name: spec.map(|spec| spec.name.clone()).unwrap_or_default(),
+            agents,
+            omitted,
+        }
+    }
+
+    /// Kills the agent of a task. Returns false if it has none.
+    pub(super) fn crash_agent(&mut self, task_id: TaskId, cause: String) -> bool {
+        let Some(actor) = self
+            .machine
+            .agent_of(task_id)
+            .and_then(|key| self.registry.actor(key))
+        else {
+            return false;
+        };
+        self.asked_crashes.insert(actor, cause);
+        self.branches.kill(Some(actor));
+        true
+    }
+}

@@ -1,0 +1,86 @@
+//! The restarts of one supervised actor, and the way to crash it.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use anthill_contracts::ports::actor_tree::{ActorKind, ActorRow, ActorState};
+use anthill_otp::strategy::SupervisorEvent;
+use ractor::{ActorCell, ActorStatus};
+
+/// Outlives the actor's restarts. Clones share it.
+#[derive(Clone, Default)]
+pub(crate) struct Vitals(Arc<Mutex<Record>>);
+
+#[derive(Default)]
+struct Record {
+    cell: Option<ActorCell>,
+    restarts: u32,
+    last_cause: Option<String>,
+    /// The cause of a crash that was asked for. ractor reports only a kill.
+    asked: Option<String>,
+}
+
+impl Vitals {
+    pub(crate) fn started(&self, cell: ActorCell) {
+        self.record().cell = Some(cell);
+    }
+
+    /// Counts a restart, and returns its cause.
+    pub(crate) fn restarting(&self, cause: String) -> String {
+        let mut record = self.record();
+        let cause = record.asked.take().unwrap_or(cause);
+        record.restarts += 1;
+        record.last_cause = Some(cause.clone());
+        cause
+    }
+
+    /// Returns a listener that counts a supervisor's restarts of one child.
+    pub(crate) fn listener(&self, child: &'static str) -> impl Fn(SupervisorEvent) + Send + Sync + 'static {
+        let vitals = self.clone();
+        move |event| {
+            if let SupervisorEvent::ChildRestarting { id, cause, .. } = event
+                && id.as_str() == child
+            {
+                vitals.restarting(cause.to_string());
+            }
+        }
+    }
+
+    /// Kills the actor. Returns false if it is not running.
+    pub(crate) fn crash(&self, cause: String) -> bool {
+        let mut record = self.record();
+        let Some(cell) = record.cell.take_if(|cell| is_alive(cell)) else {
+            return false;
+        };
+        record.asked = Some(cause);
+        cell.kill();
+        true
+    }
+
+    /// Returns the actor's row. Its id is its name after that of its node or job.
+    pub(crate) fn row(
+        &self,
+        depth: usize,
+        kind: ActorKind,
+        (owner, name): (&str, &str),
+        mailbox: usize,
+    ) -> ActorRow {
+        let record = self.record();
+        let mut row = ActorRow::new(depth, kind, name);
+        row.id = Some(format!("{owner}:{name}"));
+        if !record.cell.as_ref().is_some_and(is_alive) {
+            row.state = ActorState::Restarting;
+        }
+        row.mailbox = Some(mailbox as u64);
+        row.restarts = record.restarts;
+        row.last_cause.clone_from(&record.last_cause);
+        row
+    }
+
+    fn record(&self) -> MutexGuard<'_, Record> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn is_alive(cell: &ActorCell) -> bool {
+    cell.get_status() < ActorStatus::Draining
+}
