@@ -6,6 +6,7 @@
 //! contracts/review.json     JSON Schema of an answer or an output
 //! plans/default.toml        a plan that a job can ask for by name
 //! tools/rates.toml          a tool: a program or an HTTP request
+//! tools/stock.py            a tool that is a Python function
 //! programs/count.py         files that its programs need
 //! knowledge/prior.jsonl     what is known from the start, one lesson a line
 //! skills/pdf/SKILL.md       an Agent Skill, with its other files
@@ -42,6 +43,7 @@ pub mod lock;
 mod names;
 mod plans;
 mod programs;
+mod python;
 mod roles;
 mod scripts;
 mod servers;
@@ -50,11 +52,12 @@ mod tools;
 
 pub use self::layout::{AGENT_FOLDERS, Layout, PART_FOLDERS, ROLES, SKILL_FOLDERS, is_ignored};
 pub use self::names::bundle_name;
+pub use self::python::defines_function;
 pub use self::servers::SERVERS;
 pub use self::skills::SKILLS;
 pub use self::tools::{TOOLS, ToolFile};
 
-/// The file that names a bundle. It is optional for a folder of agent files.
+/// The file that names a bundle. It is optional.
 pub const MANIFEST: &str = "bundle.toml";
 
 /// The optional file with a bundle's policy rules.
@@ -189,6 +192,7 @@ pub fn read_with_tools(files: &Files, known: &Known, tools: &BTreeMap<String, Ow
         reading: Reading::default(),
         file: String::new(),
         places: BTreeMap::new(),
+        invalid_functions: BTreeMap::new(),
         skills: BTreeMap::new(),
     };
     reader.programs();
@@ -223,8 +227,10 @@ struct Reader<'a> {
     reading: Reading,
     /// The file that is read.
     file: String,
-    /// On which lines roles say what concerns others: by their `checks`, and by what each `takes`.
-    places: BTreeMap<String, (usize, usize)>,
+    /// The lines of each role's `checks`, `takes` and `delegates`.
+    places: BTreeMap<String, [usize; 3]>,
+    /// The Python files that are meant as tools and are invalid, by name. That is an error only if a role lists the tool.
+    invalid_functions: BTreeMap<String, Flaw>,
     /// The directory of each skill, with its slash.
     skills: BTreeMap<String, String>,
 }
@@ -350,14 +356,9 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Accepts a missing manifest for a folder of agent files, or of roles and their tools.
+    /// Accepts a missing manifest for a folder that has a role.
     fn default_manifest(&mut self) {
-        let has_tools = !self.named(TOOLS, ".toml").is_empty();
         let reading = &mut self.reading;
-        let has_own_roles = self.agent_files.len() < reading.bundle.roles.len();
-        if self.layout.uses_roles_folder() && has_own_roles && !has_tools {
-            return self.flaw(0, "file not found", "create it with `name = \"NAME\"`");
-        }
         if reading.bundle.roles.is_empty() && !reading.is_partial {
             let remedy = "create it with `name = \"NAME\"`, or use a directory such as `.claude/agents`";
             return self.flaw(0, "file not found, and no agent file either", remedy);
@@ -392,13 +393,21 @@ impl<'a> Reader<'a> {
             ("tools/", ".toml"),
             ("knowledge/", "prior.jsonl"),
         ];
-        for path in self.files.keys().filter(|path| !self.layout.is_role_file(path)) {
+        let is_read =
+            |path: &str| self.layout.is_role_file(path) || defines_function(path, &self.files[path]);
+        for path in self.files.keys().filter(|path| !is_read(path)) {
             let folder = ENDINGS.iter().find(|(folder, _)| path.starts_with(folder));
             if let Some((folder, ending)) = folder.filter(|(_, ending)| !path.ends_with(ending)) {
                 self.reading.warnings.push(Flaw {
                     file: path.clone(),
                     line: 0,
-                    message: format!("this file is ignored: files in `{folder}` must end in `{ending}`"),
+                    message: match *folder {
+                        "tools/" => {
+                            "this file is ignored: a tool is `NAME.toml`, or `NAME.py` with a function `NAME`"
+                                .to_owned()
+                        }
+                        _ => format!("this file is ignored: files in `{folder}` must end in `{ending}`"),
+                    },
                     remedy: "rename or move it".to_owned(),
                 });
             }

@@ -10,6 +10,7 @@ use anthill_contracts::id::ModelName;
 use anthill_contracts::job::bundle::{RoleInput, Run};
 use anthill_contracts::job::shape::Card;
 use anthill_contracts::job::spec::RoutingSpec;
+use anthill_contracts::job::supervision::Supervision;
 use anthill_contracts::ports::model::{Effort, Temperature, ToolChoice};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -153,6 +154,9 @@ pub struct Own {
     pub restarts: Option<u32>,
     /// Makes a failed subtask of this role fail the task that delegated it, and cancel that task's other subtasks.
     pub required: bool,
+    /// How this role restarts the subtasks that it delegates, such as `{strategy: one_for_all, restarts: 3, within: 1m}`. It replaces
+    /// their roles' `restarts` and `required`.
+    pub supervise: Option<Supervision>,
     /// The fields of its answer, instead of `output`. Each is `string`, `number`, `integer`, `boolean`, a list of allowed values, a
     /// sentence that describes a string, or a JSON Schema. The instructions can then name the columns of a table as `{{ COLUMN }}`.
     pub fields: Map<String, Value>,

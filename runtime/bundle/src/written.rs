@@ -240,6 +240,9 @@ fn names_in(text: &str) -> (String, Vec<&str>) {
 
 /// What to write instead, as the end of a sentence: the nearest name, or all of them.
 pub fn hint(unknown: &str, known: &[&str]) -> String {
+    if matches!(unknown, "api_key" | "key" | "token") && known.contains(&"key_env") {
+        return "; keys are not stored in files: name an environment variable in `key_env`".to_owned();
+    }
     match nearest(unknown, known.iter().copied()) {
         Some(name) => format!("; did you mean `{name}`?"),
         None if known.is_empty() => String::new(),

@@ -347,6 +347,12 @@ fn demand_flawless(named: &str, flaws: &[Flaw]) -> Result<(), UserError> {
     Err(UserError::new(&codes::BUNDLE_INVALID, message))
 }
 
+/// Returns the files of a directory's bundle, if it is valid.
+pub fn valid_files(path: &Path) -> Result<Files, UserError> {
+    open(path)?;
+    files_of(path)
+}
+
 /// Everything that is wrong with the bundle of a folder, its plans included.
 pub fn read(path: &Path) -> Result<Reading, UserError> {
     let (files, omitted) = files::files_and_omissions(path)?;
@@ -391,6 +397,26 @@ pub fn agent_warnings(path: &Path, roles: &[&Arc<ReadyRole>]) -> Vec<Flaw> {
         .collect();
     reading.warnings.retain(|warning| files.contains(&&warning.file));
     reading.warnings
+}
+
+/// Returns the warnings about the written plans of the bundle in a folder, if one of them skips a role's checks.
+pub fn plan_warnings(path: &Path, bundle: &Bundle) -> Vec<Flaw> {
+    let mut unreviewed = bundle
+        .plans
+        .values()
+        .flat_map(|plan| &plan.nodes)
+        .filter(|node| !node.review);
+    if !unreviewed.any(|node| {
+        node.role
+            .as_ref()
+            .and_then(|role| bundle.role(role))
+            .is_some_and(|role| !role.checks.is_empty())
+    }) {
+        return Vec::new();
+    }
+    let mut warnings = read(path).unwrap_or_default().warnings;
+    warnings.retain(|warning| warning.file.starts_with("plans/") && warning.line > 0);
+    warnings
 }
 
 fn read_folder(path: &Path, files: &Files) -> Reading {

@@ -34,7 +34,7 @@ pub fn cost(amount: &Amount) -> String {
         count(amount.tokens_in),
         count(amount.tokens_out)
     );
-    format!("{tokens}, {}", Usd(amount.usd_micro))
+    format!("{tokens}, {}", money(amount.usd_micro))
 }
 
 /// Every dimension of an amount that is not zero.
@@ -60,7 +60,7 @@ pub fn billing(spent: &Amount, billing: &Billing) -> Vec<(&'static str, String)>
         let (read, written) = (count(billing.tokens_cached), count(billing.tokens_cache_written));
         let effect = match (
             billing.cache_saved_usd_micro,
-            Usd(billing.cache_saved_usd_micro.unsigned_abs()),
+            money(billing.cache_saved_usd_micro.unsigned_abs()),
         ) {
             (0, _) => String::new(),
             (1.., saved) => format!(", which saved {saved}"),
@@ -72,8 +72,8 @@ pub fn billing(spent: &Amount, billing: &Billing) -> Vec<(&'static str, String)>
         lines.push(("counted", cost(&spent.minus(billing.at_bound))));
         let bound = cost(&billing.at_bound);
         lines.push((
-            "at bound",
-            format!("{bound}: the most that calls without a token count may have cost"),
+            "at most",
+            format!("{bound}, for calls whose provider reported no usage"),
         ));
     }
     lines
@@ -107,6 +107,18 @@ fn replaced(text: &str, is_foreign: impl Fn(char) -> bool) -> Cow<'_, str> {
     } else {
         Cow::Borrowed(text)
     }
+}
+
+/// Returns millionths of a dollar in cents, or below ten cents with two significant digits. JSON has the exact amount.
+pub fn money(usd_micro: u64) -> String {
+    let unit = 10_u64.pow(usd_micro.max(10).ilog10().min(5) - 1);
+    let rounded = usd_micro.saturating_add(unit / 2) / unit * unit;
+    let exact = Usd(rounded).to_string();
+    format!(
+        "${}{}",
+        count(rounded / 1_000_000),
+        &exact[exact.find('.').unwrap_or(exact.len())..]
+    )
 }
 
 #[cfg(test)]

@@ -186,8 +186,34 @@ impl Reader<'_> {
                     .any(|part| part.eq_ignore_ascii_case(name))
             });
         }
+        unknown.retain(|tool| !self.is_invalid_own_tool(tool, line));
         self.unknown_tools(file, &unknown, &catalog);
         granted
+    }
+
+    /// Reports a listed tool that has a file in `tools/` and could not be loaded. No role may run without such a tool.
+    fn is_invalid_own_tool(&mut self, tool: &str, line: usize) -> bool {
+        let flaws = &mut self.reading.flaws;
+        if let Some(flaw) = self.invalid_functions.get(tool) {
+            self.reading.warnings.retain(|warning| warning != flaw);
+            flaws.retain(|known| known != flaw);
+            flaws.push(flaw.clone());
+            return true;
+        }
+        let paths = [".toml", ".py"].map(|ending| format!("tools/{tool}{ending}"));
+        let Some(path) = paths.iter().find(|path| self.files.contains_key(*path)) else {
+            return false;
+        };
+        if !flaws.iter().any(|flaw| flaw.file == *path) {
+            self.reading.warnings.retain(|warning| warning.file != *path);
+            let function = tool.replace('-', "_");
+            self.flaw(
+                line,
+                format!("`{path}` has no function `{function}`"),
+                "give the function the name of its file",
+            );
+        }
+        true
     }
 
     /// Reports unknown tools: as errors in a role with an `anthill` key, and as one warning in an agent file.

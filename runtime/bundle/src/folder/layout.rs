@@ -65,7 +65,9 @@ impl Layout {
             any(&|path| child(path, ROLES, ".md").is_some_and(|stem| has_manifest || stem != "README"));
         let has_tools = any(&|path| child(path, TOOLS, ".toml").is_some());
         let is_project = any(&|path| below_any(path, &AGENT_FOLDERS).is_some_and(is_candidate));
-        let roles = if has_manifest && (has_roles || has_tools) {
+        let has_other_roles =
+            any(&|path| is_candidate(path) && (!path.contains('/') || path.starts_with("agents/")));
+        let roles = if has_manifest && (has_roles || has_tools && !has_other_roles) {
             RoleLocation::Roles
         } else if is_project {
             RoleLocation::Project
@@ -96,7 +98,8 @@ impl Layout {
             || self.is_role_file(path)
     }
 
-    /// Whether the [`PART_FOLDERS`] belong to the bundle. A project may have unrelated folders of the same names.
+    /// Whether all of the [`PART_FOLDERS`] belong to the bundle. Otherwise they may have unrelated files, so the reader of a directory
+    /// or an archive selects among them by content.
     pub fn has_parts(self) -> bool {
         self.has_manifest || self.uses_roles_folder()
     }

@@ -25,7 +25,10 @@ impl Reader<'_> {
             let Some(text) = self.text(bytes) else { continue };
             match written::parse_toml::<Plan>(&text) {
                 Ok(plan) => {
-                    self.reading.lines.insert(name.clone(), node_lines(&text));
+                    let nodes = written_nodes(&text);
+                    self.unreviewed(&plan, &nodes);
+                    let lines = nodes.into_iter().map(|(id, (line, _))| (id, line));
+                    self.reading.lines.insert(name.clone(), lines.collect());
                     self.reading.bundle.plans.insert(name, plan);
                 }
                 Err(misread) => self.misread(&misread),
@@ -52,6 +55,30 @@ impl Reader<'_> {
             });
         }
         reading.bundle.plans = plans;
+    }
+
+    /// Warns of each node that leaves out `review` although its role has checks, unless a `check` node runs them.
+    fn unreviewed(&mut self, plan: &Plan, written: &BTreeMap<String, (usize, bool)>) {
+        for node in plan.iter() {
+            let role = node.role.as_ref().filter(|role| {
+                let spec = self.reading.bundle.role(role);
+                spec.is_some_and(|spec| !spec.checks.is_empty())
+            });
+            let is_checked = plan
+                .iter()
+                .any(|other| other.kind == NodeKind::Check && other.deps.contains(&node.id));
+            if let (Some(role), Some((line, false)), false) = (role, written.get(&node.id), is_checked) {
+                let message = format!(
+                    "the checks of the role `{role}` will not run in the node `{}`",
+                    node.id
+                );
+                self.warn(
+                    *line,
+                    message,
+                    "add `review = true` to the node, or `review = false` to skip them",
+                );
+            }
+        }
     }
 
     /// Returns the one plan that follows from the roles or, for agent files, a plan for each role that can work alone.
@@ -100,8 +127,8 @@ pub(super) fn usual(bundle: &Bundle) -> UsualPlan {
     }
 }
 
-/// On which line each node of a plan is named.
-fn node_lines(text: &str) -> BTreeMap<String, usize> {
+/// Returns the line on which each node of a plan is named, and whether it sets `review`.
+fn written_nodes(text: &str) -> BTreeMap<String, (usize, bool)> {
     #[derive(Deserialize)]
     struct Nodes {
         nodes: Vec<Node>,
@@ -109,12 +136,13 @@ fn node_lines(text: &str) -> BTreeMap<String, usize> {
     #[derive(Deserialize)]
     struct Node {
         id: toml::Spanned<String>,
+        review: Option<bool>,
     }
     let read: Result<Nodes, _> = toml::from_str(text);
     let nodes = read.map(|read| read.nodes).unwrap_or_default();
     let lines = nodes.into_iter().map(|node| {
         let line = Place::of_offset(text, node.id.span().start).line;
-        (node.id.into_inner(), line)
+        (node.id.into_inner(), (line, node.review.is_some()))
     });
     lines.collect()
 }

@@ -57,7 +57,11 @@ impl<'a> Reader<'a> {
             }
         }
         for (line, message) in unknown {
-            self.flaw(line, message, "use a registered name");
+            self.flaw(
+                line,
+                message,
+                "use a registered name; a Python check is listed as `programs/NAME.py`",
+            );
         }
         for (line, program) in programs {
             self.program(line, program);
@@ -116,6 +120,7 @@ impl<'a> Reader<'a> {
         let missing = argv.iter().find(|word| {
             word.trim_start_matches("./").starts_with(&format!("{PROGRAMS}/"))
                 && self.own_file(word).is_none()
+                && *word != super::python::CALLER
         });
         if let Some(path) = missing {
             let message = format!("file `{path}` not found");

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anthill_contracts::id::is_name;
 use anthill_contracts::job::bundle::{
     CLAIM_TOOL, CheckSpec, DEPTH_MAX, EVERY_TOOL, RoleInput, RoleSpec, Run, TEXT, contract_of_fields,
 };
 use anthill_contracts::job::spec::ReviewSpec;
+use anthill_contracts::job::supervision::Supervision;
 use anthill_contracts::job::wait::DELEGATE;
 use anthill_contracts::ports::model::{ModelSettings, ToolChoice};
 
@@ -16,6 +18,7 @@ use crate::checks::QUOTES;
 use crate::front_matter::{self, FrontMatter, RoleFile};
 use crate::roles::{OPINION, works};
 use crate::templates::{self, Slot};
+use crate::written::hint;
 
 /// The smallest `compact_tokens`; a summary of less saves nothing.
 const COMPACT_TOKENS_MIN: u32 = 500;
@@ -121,7 +124,8 @@ impl Reader<'_> {
             description, anthill, ..
         } = file.front;
         let verbatim = anthill.is_none();
-        let own = anthill.unwrap_or_default();
+        let mut own = anthill.unwrap_or_default();
+        self.python_checks(&mut own.checks, at("checks"));
         self.natives(&own, &at);
         if let Some(rounds) = own.rounds.filter(|rounds| *rounds > ReviewSpec::ROUNDS_MAX) {
             let most = ReviewSpec::ROUNDS_MAX;
@@ -171,10 +175,12 @@ impl Reader<'_> {
         self.fields(&name, &mut role, &own.fields, file.head);
         self.tool_choice(&role, at("tool_choice"));
         self.context(&role, &at);
+        self.supervision(&name, &role, own.supervise, at("supervise"));
         self.contracts_of(&role, &at);
         self.quotes_check(&role, at("checks"));
         self.strategies(&role, at("strategies"));
-        self.places.insert(name.clone(), (at("checks"), at("takes")));
+        self.places
+            .insert(name.clone(), ["checks", "takes", "delegates"].map(at));
         let blank = file.body.len() - file.body.trim_start().len();
         let blank_lines = file.body[..blank].matches('\n').count();
         self.templates(&role, &at, file.lines_before + blank_lines);
@@ -217,6 +223,19 @@ impl Reader<'_> {
             );
             self.flaw(at("compact_tokens"), message, "raise or remove it");
         }
+    }
+
+    fn supervision(&mut self, name: &str, role: &RoleSpec, supervision: Option<Supervision>, line: usize) {
+        let Some(supervision) = supervision else { return };
+        if !role.tools.iter().any(|tool| tool == DELEGATE) {
+            let message = "`supervise` has no effect in a role that does not delegate";
+            self.flaw(line, message, "move it to the role that has `delegates`");
+        }
+        if supervision.within.duration() < Duration::from_secs(1) {
+            let message = "invalid `within` in `supervise`: expected at least a second";
+            self.flaw(line, message, "write a period with its unit, such as `60s`");
+        }
+        self.reading.bundle.supervise(name, supervision);
     }
 
     fn quotes_check(&mut self, role: &RoleSpec, line: usize) {
@@ -291,7 +310,7 @@ impl Reader<'_> {
         let mut flaws = Vec::new();
         for (name, role) in &bundle.roles {
             let file = self.reading.role_files.get(name).cloned().unwrap_or_default();
-            let (checks, takes) = self.places.get(name).copied().unwrap_or_default();
+            let [checks, takes, delegates] = self.places.get(name).copied().unwrap_or_default();
             let is_made = |output: &&String| bundle.roles.values().any(|role| role.output == **output);
             if let Some(output) = role.takes.iter().find(|output| !is_made(output)) {
                 let message = format!("the role takes `{output}`, which no role produces");
@@ -299,18 +318,24 @@ impl Reader<'_> {
                 flaws.push((file.clone(), takes, message, remedy));
             }
             for delegate in bundle.delegates_of(name) {
-                let what = match bundle.role(delegate) {
-                    None => "does not exist or is not a valid role",
-                    Some(other) if !works(other) || other.compose.is_some() => "cannot work on a subtask",
+                let (what, remedy) = match bundle.role(delegate) {
+                    // A role that could not be read is reported in its own file.
+                    None if self.reading.is_partial => continue,
+                    None => {
+                        let known: Vec<&str> = self.reading.role_files.keys().map(String::as_str).collect();
+                        (
+                            format!("does not exist{}", hint(delegate, &known)),
+                            format!("use one of `{}`", known.join("`, `")),
+                        )
+                    }
+                    Some(other) if !works(other) || other.compose.is_some() => (
+                        "cannot work on a subtask".to_owned(),
+                        "list a role that is no critic and has no `compose`".to_owned(),
+                    ),
                     Some(_) => continue,
                 };
-                let remedy = "list roles of this bundle in `delegates`, without `compose`".to_owned();
-                flaws.push((
-                    file.clone(),
-                    1,
-                    format!("the role delegates to `{delegate}`, which {what}"),
-                    remedy,
-                ));
+                let message = format!("the role delegates to `{delegate}`, which {what}");
+                flaws.push((file.clone(), delegates, message, remedy));
             }
             for member in bundle.with_delegates(role.spread.then_some(name.as_str())) {
                 if let Some(why) = bundle.role(member).and_then(|role| obstacle_to_spreading(role)) {

@@ -36,7 +36,7 @@ const PAGE_SECONDS: u32 = 30;
 #[serde(deny_unknown_fields)]
 pub struct ToolFile {
     /// A one-sentence description of the tool, shown to models.
-    description: String,
+    pub(super) description: String,
     /// The tool's version; informational only.
     #[serde(default)]
     version: String,
@@ -46,7 +46,7 @@ pub struct ToolFile {
     /// If omitted, the tool takes no arguments.
     #[serde(default)]
     #[schemars(extend("type" = ["string", "object", "null"]))]
-    arguments: Option<Value>,
+    pub(super) arguments: Option<Value>,
     /// The contract for the result: a file in `contracts`, `text` or `json`.
     #[serde(default = "text")]
     result: String,
@@ -222,6 +222,12 @@ impl Reader<'_> {
                     undone.extend(file.undo.map(|undo| (name, line_in(&text, "undo"), undo)));
                 }
                 Err(misread) => self.misread(&misread),
+            }
+        }
+        for (path, name, text, file) in self.python_tools() {
+            if self.begin(path, &name) {
+                self.own_tool(&name, &text, &file);
+                undone.extend(file.undo.map(|undo| (name, line_in(&text, "undo"), undo)));
             }
         }
         for (name, line, undo) in undone {

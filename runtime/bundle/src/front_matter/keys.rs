@@ -15,7 +15,7 @@ const ACCESS: [&str; 7] = [
 
 /// The keys that are read only under `anthill`.
 const OWN: &str = "run models input takes output proposes answer compose checks rounds verified scope strategies user card \
-    delegates depth_max compact_tokens spread restarts required";
+    delegates depth_max compact_tokens spread restarts required supervise";
 
 /// Keys of coding assistants that change an agent's behaviour there.
 const BEHAVIOURAL: &str = "model mode permissionMode hooks mcpServers mcp-servers maxTurns maxSteps steps skills memory \

@@ -24,7 +24,7 @@ use reqwest::Url;
 use serde_json::Map;
 use tar::{Builder, EntryType, Header};
 
-use super::files::{files_of, name_of};
+use super::files::{files_of, name_of, parts};
 use super::{demand_flawless, known, own_natives, read_files};
 
 /// What to do about a part that a tenant may not bring.
@@ -128,7 +128,9 @@ fn unpacked(archive: &[u8]) -> Result<(Option<String>, Files), StoreError> {
     }
     let layout = Layout::of(&found);
     // A link in the place of a directory must be reported, not ignored.
-    found.retain(|path, _| layout.contains(path) || PART_FOLDERS.contains(&path.as_str()));
+    found.retain(|path, _| {
+        layout.contains(path) || PART_FOLDERS.contains(&path.as_str()) || parts::is_candidate(layout, path)
+    });
     if found.len() > FILES_MAX {
         return Err(invalid(format!("the bundle has more than {FILES_MAX} files")));
     }
@@ -140,6 +142,7 @@ fn unpacked(archive: &[u8]) -> Result<(Option<String>, Files), StoreError> {
         files.extend(names.iter().map(|name| (text(name), bytes.clone())));
         Ok(())
     })?;
+    parts::select(layout, &mut files);
     Ok((wrapper, files))
 }
 

@@ -3,6 +3,8 @@
 //! A symbolic link is followed only to a target inside the directory, as in a mounted `ConfigMap`: any other target may be
 //! private. Paths are listed first, and only the files that the bundle's [`Layout`] selects are read.
 
+pub(super) mod parts;
+
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -15,6 +17,8 @@ use anthill_bundle::folder::{
 };
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
+
+use self::parts::Roles;
 
 /// Maximum number of files in a bundle.
 const FILES_MAX: usize = 512;
@@ -89,11 +93,21 @@ pub(super) fn files_and_omissions(path: &Path) -> Result<(Files, Vec<Flaw>), Use
 /// Returns the files of a bundle without its skills.
 fn own_files(path: &Path, omitted: &mut Vec<Flaw>) -> Result<Files, UserError> {
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned());
-    if let Some(name) =
-        name.filter(|_| path.is_file() && path.extension().is_some_and(|ending| ending == "md"))
-    {
+    if let Some(name) = name.filter(|_| {
+        path.is_file()
+            && path
+                .extension()
+                .is_some_and(|ending| ending.eq_ignore_ascii_case("md"))
+    }) {
+        let name = format!("{}.md", &name[..name.len() - 3]);
         let bytes = read_file(path).map_err(|error| invalid(path, &error))?;
-        return Ok(Files::from([(name, bytes)]));
+        let mut files = Files::from([(name, bytes)]);
+        let absolute = std::path::absolute(path).unwrap_or_default();
+        if let Some(folder) = absolute.parent() {
+            parts::add(folder, Roles::Selected, &mut files)?;
+            parts::add_above(folder, &mut files)?;
+        }
+        return Ok(files);
     }
     let mut listing = Listing::of(path)?;
     let layout = listing.list()?;
@@ -120,7 +134,12 @@ fn own_files(path: &Path, omitted: &mut Vec<Flaw>) -> Result<Files, UserError> {
         let bytes = read_file(&file?).map_err(|error| invalid(&path.join(&name), &error))?;
         Ok((name, bytes))
     });
-    files.collect()
+    let mut files: Files = files.collect::<Result<_, UserError>>()?;
+    if !layout.has_parts() {
+        parts::add(path, Roles::of(layout), &mut files)?;
+        parts::add_above(&std::path::absolute(path).unwrap_or_default(), &mut files)?;
+    }
+    Ok(files)
 }
 
 /// Whether a directory has a `SKILL.md` with exactly that name, also on a file system that ignores case.
@@ -239,7 +258,16 @@ impl<'a> Listing<'a> {
         if fs::metadata(self.root.join(POLICY)).is_ok_and(|policy| !policy.is_file()) {
             return Err(invalid(&self.given.join(POLICY), &"expected a regular file"));
         }
-        if !(self.found.contains_key(MANIFEST) && self.layout().uses_roles_folder()) {
+        let has_roles = self.layout().uses_roles_folder()
+            && self.found.keys().any(|name| self.layout().is_role_file(name));
+        if !has_roles {
+            // The search below counts these entries.
+            let entries = self.entries;
+            self.add_children("", Scope::Files, &mut vec![self.root.clone()])?;
+            self.add("agents", Scope::Search)?;
+            self.entries = entries;
+        }
+        if !(self.found.contains_key(MANIFEST) && has_roles) {
             for name in AGENT_FOLDERS {
                 self.add(name, Scope::Search)?;
             }

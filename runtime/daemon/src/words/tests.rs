@@ -5,9 +5,9 @@ use super::*;
 #[test]
 fn numbers_are_written_for_people() {
     assert_eq!(count(7), "7");
-    assert_eq!(count(1_234_567), "1 234 567");
+    assert_eq!(count(1_234_567), "1,234,567");
     assert_eq!(counted(1, "step"), "1 step");
-    assert_eq!(counted(1000, "step"), "1 000 steps");
+    assert_eq!(counted(1000, "step"), "1,000 steps");
     assert_eq!(time(850), "850 ms");
     assert_eq!(time(4250), "4.2 s");
     assert_eq!(time(185_000), "3 min 05 s");
@@ -24,7 +24,7 @@ fn an_amount_names_what_is_there() {
         steps: 1,
         ..Amount::ZERO
     };
-    assert_eq!(amount(&spent), "1 200 tokens in, 80 out, $1.50, 1 step");
+    assert_eq!(amount(&spent), "1,200 tokens in, 80 out, $1.50, 1 step");
     let searched = Amount {
         tool_calls: 3,
         search_steps: 2,
@@ -46,4 +46,21 @@ fn a_name_cannot_steer_the_terminal() {
         "\u{fffd}[2Jx\u{fffd}\u{fffd}\u{fffd}\u{fffd}y"
     );
     assert_eq!(harmless("a\tb\nc\u{1b}[31m"), "a\tb\nc\u{fffd}[31m");
+}
+
+#[test]
+fn money_is_rounded_as_people_read_it() {
+    let shown = [0, 7, 4_338, 35_000, 103_622, 999_999, 1_234_567_890].map(money);
+    assert_eq!(
+        shown,
+        [
+            "$0.00",
+            "$0.000007",
+            "$0.0043",
+            "$0.035",
+            "$0.10",
+            "$1.00",
+            "$1,234.57"
+        ]
+    );
 }

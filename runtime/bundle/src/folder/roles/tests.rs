@@ -143,7 +143,7 @@ fn each_agent_of_a_folder_gets_a_name_and_a_plan() {
 }
 
 #[test]
-fn a_manifest_is_optional_for_agent_files_only() {
+fn a_manifest_is_optional_where_there_is_a_role() {
     assert_eq!(agent("name: audit").bundle.usual_plan(0), "audit");
     let (one, two) = (("roles/a.md", "---\nmodel: x\n---\n"), ("roles/b.md", "Do it."));
     let readme = ("roles/README.md", "# Roles\n");
@@ -154,16 +154,12 @@ fn a_manifest_is_optional_for_agent_files_only() {
         let reading = folder(files);
         assert_eq!((reading.flaws, reading.bundle.plans.len()), (Vec::new(), 2));
     }
-    for file in [
-        ("roles/a.md", "---\nanthill: {}\n---\n"),
-        ("README.md", "# Agents\n"),
-    ] {
-        let flaws = folder(&[file]).flaws;
-        assert!(
-            flaws[0].to_string().starts_with("bundle.toml: file not found"),
-            "{flaws:?}"
-        );
-    }
+    assert_eq!(folder(&[("roles/a.md", "---\nanthill: {}\n---\n")]).flaws, []);
+    let flaws = folder(&[("README.md", "# Agents\n")]).flaws;
+    assert!(
+        flaws[0].to_string().starts_with("bundle.toml: file not found"),
+        "{flaws:?}"
+    );
 }
 
 #[test]

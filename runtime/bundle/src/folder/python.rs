@@ -1,0 +1,144 @@
+//! Tools and checks that are Python functions. Each becomes a program, which calls the function through a small script.
+
+mod signature;
+
+use anthill_contracts::digest::Blob;
+use anthill_contracts::job::bundle::CheckSpec;
+use anthill_contracts::ports::program::{Program, ProgramFiles};
+use anthill_contracts::text_file;
+
+use super::{Flaw, PROGRAMS, Reader, TOOLS, ToolFile};
+use crate::front_matter::CheckText;
+use crate::written;
+
+/// The path of the script among a bundle's programs.
+pub(super) const CALLER: &str = "programs/_anthill.py";
+
+/// The start of a comment with a line of a tool's definition.
+const SETTING: &str = "anthill:";
+
+/// Whether a file is `tools/NAME.py` and defines the function `NAME`.
+pub fn defines_function(path: &str, bytes: &[u8]) -> bool {
+    let name = path
+        .strip_prefix("tools/")
+        .and_then(|name| name.strip_suffix(".py"));
+    name.is_some_and(|name| signature::definition(&source_of(bytes), &name.replace('-', "_")).is_some())
+}
+
+fn source_of(bytes: &[u8]) -> String {
+    text_file::decode(bytes.to_vec())
+        .unwrap_or_default()
+        .replace("\r\n", "\n")
+}
+
+/// Returns the lines of a tool's definition in a file's comments, each on its own line number.
+fn settings_of(source: &str) -> String {
+    let setting = |line: &'_ str| {
+        Some(
+            line.trim_start()
+                .strip_prefix('#')?
+                .trim_start()
+                .strip_prefix(SETTING)?
+                .to_owned(),
+        )
+    };
+    source
+        .lines()
+        .map(|line| setting(line).unwrap_or_default() + "\n")
+        .collect()
+}
+
+impl Reader<'_> {
+    /// Returns the definition of each `tools/NAME.py` that has no TOML file beside it, with its path, name and text.
+    pub(super) fn python_tools(&mut self) -> Vec<(String, String, String, ToolFile)> {
+        let mut tools = Vec::new();
+        for (path, name, bytes) in self.named(TOOLS, ".py") {
+            let source = source_of(bytes);
+            let found = signature::definition(&source, &name.replace('-', "_"));
+            let Some((line, text)) =
+                found.filter(|_| !self.files.contains_key(&format!("{TOOLS}/{name}.toml")))
+            else {
+                continue;
+            };
+            let settings = settings_of(&source);
+            match definition(&name, &settings, (line, text)) {
+                Ok(file) => {
+                    self.add_python_files([(path.clone(), Blob::new(bytes.to_vec()))]);
+                    tools.push((path, name, settings, file));
+                }
+                Err((line, message, remedy)) => {
+                    let flaw = Flaw {
+                        file: path,
+                        line,
+                        message,
+                        remedy: remedy.to_owned(),
+                    };
+                    self.reading.warnings.push(flaw.clone());
+                    self.invalid_functions.insert(name, flaw);
+                }
+            }
+        }
+        tools
+    }
+
+    /// Turns each check that is named `programs/NAME.py` into a program.
+    pub(super) fn python_checks(&mut self, checks: &mut Vec<CheckText>, line: usize) {
+        checks.retain_mut(|CheckText(check)| {
+            let CheckSpec::Native(path) = check else { return true };
+            let Some(stem) = path.strip_suffix(".py") else { return true };
+            let name = stem.rsplit('/').next().unwrap_or(stem).to_owned();
+            let expected = format!("{PROGRAMS}/{name}.py");
+            let Some(bytes) = self.files.get(&expected).filter(|_| path.trim_start_matches("./") == expected) else {
+                let remedy = format!("save the check as `{expected}` beside the roles, and list it by that path");
+                self.flaw(line, format!("the check `{path}` is not a file in `{PROGRAMS}/`"), remedy);
+                return false;
+            };
+            let function = name.replace('-', "_");
+            if signature::definition(&source_of(bytes), &function).is_none() {
+                let remedy = format!("define `def {function}(answer):`, or run a script as `{{program: [python3, {expected}]}}`");
+                self.flaw(line, format!("`{expected}` has no function `{function}`"), remedy);
+            }
+            self.add_python_files([]);
+            *check = CheckSpec::Program(Program::new(["python3", CALLER, "check", &name].map(str::to_owned).into()));
+            true
+        });
+    }
+
+    /// Adds the script and these files to those that programs can read.
+    fn add_python_files(&mut self, more: impl IntoIterator<Item = (String, Blob)>) {
+        let caller = (
+            CALLER.to_owned(),
+            Blob::new(include_bytes!("python/call.py").to_vec()),
+        );
+        let mut files = self.reading.files.files.clone();
+        for (path, blob) in more.into_iter().chain([caller]) {
+            self.reading.bundle.files.insert(path.clone(), blob.digest());
+            files.insert(path, blob);
+        }
+        self.reading.files = ProgramFiles::new(files);
+    }
+}
+
+/// Returns a function's tool file, or the line, message and remedy of an error.
+fn definition(
+    name: &str,
+    settings: &str,
+    (line, text): (usize, &str),
+) -> Result<ToolFile, (usize, String, &'static str)> {
+    let signature = signature::read(text).map_err(|(message, remedy)| (line, message, remedy))?;
+    if !settings.contains("effect") {
+        let remedy =
+            "add the comment `# anthill: effect = \"read\"`, or `\"irreversible\"` if it changes something";
+        return Err((line, "the tool does not declare its effect".to_owned(), remedy));
+    }
+    let text =
+        format!("{settings}description = \"\"\nprogram = [\"python3\", \"{CALLER}\", \"tool\", {name:?}]\n");
+    let mut file: ToolFile =
+        written::parse_toml(&text).map_err(|misread| (misread.line, misread.message, misread.code.remedy))?;
+    file.description = signature.description;
+    file.arguments.get_or_insert(signature.arguments);
+    Ok(file)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,130 @@
+"""Calls a bundle's Python function: `tool NAME` for tools/NAME.py, or `check NAME` for programs/NAME.py."""
+
+import enum
+import importlib.util
+import inspect
+import json
+import os
+import sys
+import traceback
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
+
+REJECTED = 1
+BROKEN = 2
+# Tells anthill that a tool which writes has changed nothing.
+NOT_CALLED = 65
+
+
+def load(folder: str, name: str) -> Callable[..., Any]:
+    sys.path.extend(os.path.abspath(path) for path in ["programs", "."])
+    spec = importlib.util.spec_from_file_location(
+        f"{folder}_{name}", f"{folder}/{name}.py"
+    )
+    assert spec is not None and spec.loader is not None
+    module = sys.modules[spec.name] = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(module)
+    function: Callable[..., Any] = getattr(module, name.replace("-", "_"))
+    return function
+
+
+def finish(result: Any) -> Any:
+    if not inspect.iscoroutine(result):
+        return result
+    import asyncio  # Only on demand, because it doubles the time of a call.
+
+    return asyncio.run(result)
+
+
+def plain(value: Any) -> Any:
+    """Returns the JSON form of a value that has none of its own."""
+    if isinstance(value, enum.Enum):
+        return value.value
+    if isinstance(value, bytes):
+        return value.decode(errors="replace")
+    if isinstance(value, Mapping):
+        return dict(value)
+    if hasattr(value, "__dataclass_fields__"):
+        return {name: getattr(value, name) for name in value.__dataclass_fields__}
+    for method in ["model_dump", "to_dict", "tolist"]:
+        if hasattr(value, method):
+            return getattr(value, method)()
+    if isinstance(value, Iterable):
+        return list(value)
+    return vars(value) if " object at 0x" in str(value) else str(value)
+
+
+def tool(function: Callable[..., Any], arguments: dict[str, Any]) -> tuple[int, str]:
+    for name, parameter in inspect.signature(function).parameters.items():
+        # JSON Schema counts 2.0 as an integer.
+        if parameter.annotation in (int, "int") and isinstance(
+            arguments.get(name), float
+        ):
+            arguments[name] = int(arguments[name])
+    result = finish(function(**arguments))
+    if isinstance(result, str):
+        return 0, result
+    # JSON has no NaN.
+    value = json.loads(json.dumps(result, default=plain), parse_constant=lambda _: None)
+    return 0, json.dumps(value, ensure_ascii=False)
+
+
+def check(function: Callable[..., Any], given: dict[str, Any]) -> tuple[int, str]:
+    named = {
+        key: given[key]
+        for key in list(inspect.signature(function).parameters)[1:]
+        if key in given
+    }
+    try:
+        result = finish(function(given["work"], **named))
+    except AssertionError as error:
+        result = str(error) or False
+    if result is None or result is True or result in ("", []):
+        return 0, ""
+    objections = (
+        [result]
+        if isinstance(result, str)
+        else ["it gave no reason"]
+        if result is False
+        else result
+    )
+    if not isinstance(objections, list) or not all(
+        isinstance(line, str) for line in objections
+    ):
+        raise TypeError(
+            f"the check returned {result!r}: return None to accept, or the objections as text"
+        )
+    return REJECTED, "\n".join(objections)
+
+
+def main() -> int:
+    kind, name = sys.argv[1:]
+    # The result has standard output to itself: whatever the function prints goes to standard error.
+    output = os.fdopen(os.dup(1), "w", encoding="utf-8", errors="replace")
+    os.dup2(2, 1)
+    sys.path.pop(0)
+    function = None
+    try:
+        function = load("tools" if kind == "tool" else "programs", name)
+        code, text = (tool if kind == "tool" else check)(
+            function, json.load(sys.stdin.buffer)
+        )
+    except (Exception, SystemExit) as error:
+        if isinstance(error, SystemExit) and error.code and function and kind == "tool":
+            raise
+        frames = traceback.extract_tb(error.__traceback__)
+        own = [
+            frame
+            for frame in frames
+            if os.path.basename(frame.filename) == f"{name}.py"
+        ]
+        place = f" ({name}.py, line {own[-1].lineno})" if own else ""
+        print(f"{type(error).__name__}: {error}{place}", file=sys.stderr)
+        return NOT_CALLED if kind == "tool" and function is None else BROKEN
+    with output:
+        output.write(text)
+    return code
+
+
+if __name__ == "__main__":
+    sys.exit(main())

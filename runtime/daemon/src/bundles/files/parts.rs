@@ -1,0 +1,176 @@
+//! The tools, programs, contracts and plans beside roles that have neither a manifest nor a `roles/` folder.
+//!
+//! Such roles may be in any project, whose folders of these names may hold unrelated files. So a file is loaded only if a role refers
+//! to it, or if it has the form of a part and is in a directory of roles.
+
+use std::path::Path;
+
+use anthill_bundle::folder::{
+    AGENT_FOLDERS, Files, Layout, POLICY, PROGRAMS, ROLES, TOOLS, defines_function, is_ignored,
+};
+use anthill_contracts::fault::UserError;
+use anthill_contracts::text_file;
+use serde_json::Value;
+
+use super::{FILES_MAX, Listing, Scope, invalid, read_file};
+
+/// The place of the roles.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Roles {
+    /// They are the directory's own Markdown files.
+    Directory,
+    /// They are one file of it, or its coding assistants' agents.
+    Selected,
+}
+
+impl Roles {
+    pub(super) fn of(layout: Layout) -> Self {
+        if layout.is_project() {
+            Self::Selected
+        } else {
+            Self::Directory
+        }
+    }
+}
+
+/// Whether a file of an archive has to be read before [`select`] can decide on it.
+pub(in crate::bundles) fn is_candidate(layout: Layout, path: &str) -> bool {
+    let Some((folder, rest)) = path.split_once('/').filter(|_| !layout.has_parts()) else {
+        return false;
+    };
+    let is_definition = [TOOLS, "contracts", "plans"].contains(&folder) && !rest.contains('/');
+    (is_definition || folder == PROGRAMS && !layout.is_project()) && !rest.split('/').any(is_ignored)
+}
+
+/// Removes the candidates that do not belong to the roles of an archive.
+pub(in crate::bundles) fn select(layout: Layout, files: &mut Files) {
+    let mut candidates: Vec<_> = files.extract_if(.., |path, _| !layout.contains(path)).collect();
+    while let Some(position) = candidates
+        .iter()
+        .position(|(name, bytes)| is_part(name, Some(bytes), Roles::of(layout), files))
+    {
+        files.extend([candidates.swap_remove(position)]);
+    }
+    if needs_programs(files) {
+        files.extend(
+            candidates
+                .into_iter()
+                .filter(|(name, _)| name.starts_with(PROGRAMS)),
+        );
+    }
+}
+
+fn needs_programs(files: &Files) -> bool {
+    files
+        .iter()
+        .any(|(path, bytes)| defines_function(path, bytes) || references(path, bytes).contains("programs/"))
+}
+
+/// Adds the parts in a directory to the files of its roles.
+pub(super) fn add(directory: &Path, roles: Roles, files: &mut Files) -> Result<(), UserError> {
+    let mut listing = Listing::of(directory)?;
+    for name in [TOOLS, "contracts", "plans"] {
+        listing.add(name, Scope::Files)?;
+    }
+    let mut candidates = Vec::from_iter(std::mem::take(&mut listing.found));
+    let before = files.len();
+    // A plan may name a tool, and a tool a contract or another tool.
+    while let Some(position) = candidates.iter().position(|(name, file)| {
+        let bytes = file.as_ref().ok().and_then(|file| read_file(file).ok());
+        !files.contains_key(name) && is_part(name, bytes.as_deref(), roles, files)
+    }) {
+        listing.found.extend([candidates.swap_remove(position)]);
+        read_found(&mut listing, files)?;
+    }
+    if needs_programs(files) {
+        listing.add(PROGRAMS, Scope::Tree)?;
+    }
+    // A tool never comes without the rules that limit it. A policy with a `default` of `allow` is a node's, and no bundle's.
+    let policy = std::fs::read_to_string(directory.join(POLICY)).unwrap_or_default();
+    let is_of_node = policy
+        .lines()
+        .any(|line| line.starts_with("default") && line.contains("allow"));
+    if files.len() > before && !is_of_node && !files.contains_key(POLICY) {
+        listing.add(POLICY, Scope::Files)?;
+    }
+    read_found(&mut listing, files)
+}
+
+/// Adds the parts of the bundle or project above a folder such as `roles` or `.claude/agents`.
+pub(super) fn add_above(folder: &Path, files: &mut Files) -> Result<(), UserError> {
+    let name = AGENT_FOLDERS
+        .into_iter()
+        .chain([ROLES, "agents"])
+        .find(|name| folder.ends_with(name));
+    match name.and_then(|name| folder.ancestors().nth(name.split('/').count())) {
+        Some(above) => add(above, Roles::Selected, files),
+        None => Ok(()),
+    }
+}
+
+fn read_found(listing: &mut Listing<'_>, files: &mut Files) -> Result<(), UserError> {
+    if files.len() + listing.found.len() > FILES_MAX {
+        return Err(invalid(
+            listing.given,
+            &format!("the bundle has more than {FILES_MAX} files"),
+        ));
+    }
+    for (name, file) in std::mem::take(&mut listing.found) {
+        let bytes = read_file(&file?).map_err(|error| invalid(&listing.given.join(&name), &error))?;
+        files.insert(name, bytes);
+    }
+    Ok(())
+}
+
+/// Whether a file belongs to the roles. `bytes` is `None` if it cannot be read.
+fn is_part(name: &str, bytes: Option<&[u8]>, roles: Roles, files: &Files) -> bool {
+    let Some((stem, ending)) = name.split_once('/').and_then(|(_, file)| file.rsplit_once('.')) else {
+        return false;
+    };
+    let text = String::from_utf8_lossy(bytes.unwrap_or_default());
+    let is_own = roles == Roles::Directory;
+    let is_named = || {
+        let is_separator = |character: char| !character.is_alphanumeric() && !"_-".contains(character);
+        files.iter().any(|(path, bytes)| {
+            references(path, bytes)
+                .split(is_separator)
+                .any(|word| word == stem)
+        })
+    };
+    let is_schema = || {
+        serde_json::from_str::<Value>(&text)
+            .is_ok_and(|schema| schema["type"] == "object" || schema["type"] == "array")
+    };
+    match (name.split('/').next(), ending) {
+        (Some(TOOLS), "toml") => is_own && text.contains("effect") || is_named(),
+        (Some(TOOLS), "py") => is_own && text.contains("anthill:") || is_named(),
+        (Some("contracts"), "json") => is_own && is_schema() || is_named(),
+        (Some("plans"), "toml") => is_own && text.contains("nodes") && text.contains("kind"),
+        _ => false,
+    }
+}
+
+/// Returns the lines of a file that may name a part: for a role, the keys `tools` and `anthill` of its front matter.
+fn references(path: &str, bytes: &[u8]) -> String {
+    let text = text_file::decode(bytes.to_vec()).unwrap_or_default();
+    let lines: Vec<&str> = match path.rsplit('.').next() {
+        Some("md") => {
+            let mut is_kept = false;
+            let head = text.split("\n---").next().unwrap_or_default().lines();
+            let kept = head.filter(|line| {
+                if !line.is_empty() && !line.starts_with([' ', '\t', '-', '#']) {
+                    is_kept = ["tools", "anthill", "{"].iter().any(|key| line.starts_with(key));
+                }
+                is_kept
+            });
+            kept.collect()
+        }
+        Some("py") => text.lines().filter(|line| line.contains("anthill:")).collect(),
+        Some("toml") => text
+            .lines()
+            .filter(|line| !line.starts_with("description"))
+            .collect(),
+        _ => Vec::new(),
+    };
+    lines.join("\n")
+}
