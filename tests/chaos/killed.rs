@@ -147,7 +147,9 @@ impl Killer {
         let steps = expected.spent.steps;
         let left = expected.events as u64 * (steps - history.settled().steps + 1) / (steps + 1);
         Moment {
-            events: self.dice.usize(1..=usize::try_from(left.max(1)).expect("a small number")),
+            events: self
+                .dice
+                .usize(1..=usize::try_from(left.max(1)).expect("a small number")),
             delay: Duration::from_millis(self.dice.u64(..70)),
         }
     }

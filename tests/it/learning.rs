@@ -114,9 +114,9 @@ fn what_was_learned_is_told_with_its_reasons() {
     let place = workplace();
     run(&place, "first");
     let told = place.run(["run", &example("second")]).ok();
-    let curve = told.lines().find_map(|line| line.strip_prefix("  curve    "));
+    let curve = told.lines().find_map(|line| line.strip_prefix("  history  "));
     assert!(
-        curve.is_some_and(|curve| curve.contains(", the bundle's")),
+        curve.is_some_and(|curve| curve.contains(": the scores of the bundle's")),
         "{told}"
     );
     let second = newest(&place);

@@ -94,7 +94,8 @@ fn the_readme_has_at_most_900_words() {
 #[test]
 fn the_readme_runs_its_jobs_and_its_role() {
     // The binary is built already, and this is the test command.
-    let script = commands("README.md").replace("cargo run -- ", "anthill ");
+    // `demo` has tests of its own.
+    let script = commands("README.md");
     let lines: Vec<&str> = script
         .lines()
         .filter(|line| !line.starts_with("cargo "))
@@ -110,15 +111,12 @@ fn the_readme_runs_its_jobs_and_its_role() {
     let place = workplace();
     let found = follow_with_model(&place, &lines.join("\n"), search, &answer);
     assert!(found.contains("double-bridge.md"), "{found}");
-    assert!(place.read("anthill-out/research/research.json").contains(quote));
-    for job in ["ant-paths", "documents"] {
-        assert!(
-            place
-                .read(format!("anthill-out/{job}/brief.md"))
-                .contains(r"\[1\]"),
-            "{job}"
-        );
-    }
+    assert!(
+        place
+            .read("anthill-out/researcher/researcher.json")
+            .contains(quote)
+    );
+    assert!(place.read("anthill-out/documents/brief.md").contains(r"\[1\]"));
 }
 
 #[test]

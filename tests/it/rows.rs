@@ -130,12 +130,17 @@ fn a_mistake_is_named_before_any_call() {
     for (csv, role, flags, cause) in [
         ("id,body\n1,a", ROLE, "", "no column `text`"),
         ("id,text\n", ROLE, "", "no rows"),
-        ("text\na", "Label {{ text }}.", "", "starts with"),
+        (
+            "text\na",
+            "Label {{ text }}.",
+            "",
+            "needs `fields` under `anthill`",
+        ),
         (
             "text\na",
             "---\ndescription: a\n---\n{{ text }}",
             "",
-            "starts with",
+            "needs `fields` under `anthill`",
         ),
         (
             "text\na",

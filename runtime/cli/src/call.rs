@@ -28,7 +28,7 @@ pub const POLICY: &str = "--policy";
 pub const SERVER: &str = "--server";
 
 /// Commands that look at no data directory and take no options of one.
-const WITHOUT_OPTIONS: [&str; 3] = ["help", "explain", "schema"];
+const WITHOUT_OPTIONS: [&str; 4] = ["demo", "help", "explain", "schema"];
 
 /// Further commands that ask no daemon: they look at files of this machine, or work on a node of their own.
 const WITHOUT_SERVER: [&str; 13] = [

@@ -12,6 +12,7 @@ mod calls;
 mod chat;
 mod completions;
 mod console;
+mod demo;
 mod doctor;
 mod effect;
 mod erase;
@@ -44,6 +45,7 @@ mod tenant;
 mod tool;
 mod top;
 mod transcript;
+mod tree;
 mod verdict;
 mod why;
 

@@ -240,6 +240,8 @@ fn with_one_remedy<'a>(code: &Code, message: &'a str, remedy: &str) -> (&'a str,
 pub fn report(code: &Code, [message, remedy]: &[String; 2], json: bool) {
     let line = if json {
         json!({ "error": { "code": code.id, "message": message, "remedy": remedy } }).to_string()
+    } else if message.contains("(remedy: ") {
+        words::name(&format!("error: {}: {message}", code.id)).into_owned()
     } else if io::stderr().is_terminal() {
         let (message, remedy) = with_one_remedy(code, message, remedy);
         format!(

@@ -210,7 +210,13 @@ pub fn raised_limits(flags: &[BudgetFlag]) -> Result<Option<Limits>, UserError> 
 /// Loads the job file if there is one, and otherwise makes a job for the built-in bundle from the flags alone.
 pub fn load_or_make(path: Option<&Path>, flags: JobFlags) -> Result<JobSpec, UserError> {
     match path {
-        Some(path) if path.extension().is_some_and(|ending| ending == "md") => return of_agent(path, flags),
+        Some(path)
+            if path
+                .extension()
+                .is_some_and(|ending| ending.eq_ignore_ascii_case("md")) =>
+        {
+            return of_agent(path, flags);
+        }
         Some(path) if path.is_dir() => return of_team(path, flags),
         Some(path) => return load(path, flags),
         None if flags.rows.rows.is_some() => {
@@ -275,11 +281,6 @@ fn of_agent(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
 /// Makes the job that runs a directory of roles.
 fn of_team(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
     let shown = path.display();
-    let Some(goal) = flags.goal() else {
-        let message =
-            format!("`{shown}` is a directory: add `--goal TEXT` to run its roles, or name a job file");
-        return Err(UserError::new(&codes::USAGE, message));
-    };
     // Ignoring it would ignore its budget.
     if let Some(file) = ["job.toml", "job.json"]
         .map(|name| path.join(name))
@@ -290,6 +291,11 @@ fn of_team(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
         spec.bundle.get_or_insert_with(|| BundleRef::Folder(".".into()));
         return ready(spec, (path, &file.display().to_string()), flags);
     }
+    let Some(goal) = flags.goal() else {
+        let message =
+            format!("`{shown}` is a directory: add `--goal TEXT` to run its roles, or name a job file");
+        return Err(UserError::new(&codes::USAGE, message));
+    };
     let mut spec: JobSpec = serde_json::from_value(json!({ "name": name_after(path), "goal": goal }))
         .map_err(|error| UserError::new(&codes::DEFECT, error))?;
     spec.bundle = Some(BundleRef::Folder(path.to_owned()));
@@ -300,18 +306,6 @@ fn of_team(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
     spec.work.steps_per_task_max = TEAM_STEPS_PER_TASK;
     let roles = bundles::of_job(&spec)?;
     let bundle = roles.bundle();
-    let changes_artifacts = bundle.roles.values().any(|role| role.changes_artifacts());
-    if changes_artifacts
-        && bundle.contracts.is_empty()
-        && path.join("contracts").is_dir()
-        && !path.join("bundle.toml").exists()
-    {
-        let message = format!(
-            "`{shown}/contracts` would be ignored: add `{shown}/bundle.toml` with the line `name = \"{}\"`",
-            spec.name
-        );
-        return Err(UserError::new(&codes::USAGE, message));
-    }
     if !bundle.plans.contains_key(bundle.usual_plan(0)) {
         let message = format!(
             "`{shown}` has no single lead: exactly one role must list others in `anthill: {{delegates: [..]}}` without being listed itself; `anthill bundle check {shown}` lists ignored keys and files"

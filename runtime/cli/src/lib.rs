@@ -63,6 +63,7 @@ pub use anthill_contracts as contracts;
 pub use anthill_contracts::fault::UserError;
 pub use anthill_contracts::job::call::Verdict;
 pub use anthill_contracts::job::protocol::{Question, StepEffect};
+pub use anthill_contracts::job::supervision::{RestartStrategy, Supervision};
 pub use anthill_contracts::ports::colony::Submission;
 pub use anthill_daemon::library::{Agent, Builder, Context, Error, Job, NoEffect, Result, Runtime, Tool};
 pub use anthill_daemon::{

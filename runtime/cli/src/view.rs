@@ -5,6 +5,7 @@
 //! where quiet is asked for. The view is fed by the same frames that a resumed process would read, so it can be behind
 //! but never wrong.
 
+pub(crate) mod actor_tree;
 pub mod call;
 pub mod effects;
 pub mod fields;

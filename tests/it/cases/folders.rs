@@ -60,6 +60,7 @@ fn every_example_takes_a_folder_of_any_size() {
     let others = [
         "native/job.toml",
         "code-change/job.toml",
+        "demo/job.toml",
         "invoices/model.toml",
         "refunds/job.toml",
         "refunds/model.toml",

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anthill::config::{Config, Overrides};
 use anthill::contracts::job::run::JobUpdate;
 use anthill::contracts::ports::conversations::{ConversationEvent, ConversationUpdate, NewMessage};
-use anthill::{Agent, Context, Result, Runtime, StepEffect, Submission, Tool};
+use anthill::{Agent, Context, RestartStrategy, Result, Runtime, StepEffect, Submission, Supervision, Tool};
 use anthill_kit::model_server::{ModelServer, ToolAsk};
 use futures::future::try_join_all;
 use futures::{FutureExt as _, TryStreamExt as _};
@@ -503,4 +503,35 @@ async fn a_repaired_call_teaches_an_agent_on_another_node() {
         shown[0].is_empty() && shown[1].contains(r#"`order` from text of the form "a" to an integer"#),
         "{shown:?}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rust_lead_restarts_its_members_up_to_its_limit() {
+    let place = workplace();
+    let lead = |context: Context, task: String| async move {
+        context.tool::<usize>("delegate", json!({ "task": task })).await
+    };
+    let starts = Arc::new(std::sync::atomic::AtomicUsize::new(0));
+    let clerk = move |_: Context, task: String| {
+        let start = starts.fetch_add(1, std::sync::atomic::Ordering::SeqCst) + 1;
+        async move {
+            if task == "never" || start < 3 {
+                Err("not yet".into())
+            } else {
+                Ok(start)
+            }
+        }
+    };
+    let supervision = Supervision::new(RestartStrategy::OneForAll)
+        .limit(2, Duration::from_mins(1))
+        .backoff(Duration::ZERO);
+    let team = builder(&place, None)
+        .agent("lead", lead)
+        .agent("clerk", clerk)
+        .team("lead", &["clerk"], supervision);
+    let runtime = team.start().await.expect("it starts");
+    assert_eq!(submitted(&runtime, "lead", "soon").await.output().await, Ok(3));
+    let problem = failure(&submitted(&runtime, "lead", "never").await).await;
+    assert!(problem.message.contains("limit of restarts (2 in"), "{problem:?}");
+    runtime.shutdown().await.expect("it stops");
 }

@@ -52,16 +52,18 @@ fn the_readmes_agent() {
     for file in script.split("cat > ").skip(1) {
         let (path, rest) = file.split_once(" <<'END'\n").expect("a here-document");
         let text = rest.split("\nEND\n").next().unwrap_or_default();
-        project.place.write(
-            path,
-            text.replace("../examples/brief/documents", &documents.to_string_lossy()),
-        );
+        project.place.write(path, text);
     }
-    project.place.write("research/bundle.toml", "name = 'research'");
-    project
-        .place
-        .run(["run", "research/job.toml"].iter().chain(&MODEL))
-        .ok();
+    let documents = documents.to_string_lossy();
+    let arguments = [
+        "run",
+        "researcher.md",
+        "--input",
+        &documents,
+        "--goal",
+        "How do ants find short paths?",
+    ];
+    project.place.run(arguments.iter().chain(&MODEL)).ok();
     check("readme", &project);
 }
 

@@ -57,6 +57,7 @@ fn least(method: &str, path: &str) -> &'static str {
             | "/v1/knowledge/pins"
             | "/v1/knowledge/consolidate"
             | "/v1/jobs/{job_id}/keep"
+            | "/v1/tree/crash"
             | "/v1/audit"
             | "/v1/audit/calls"
             | "/v1/knowledge/signals/{signal}/reach"

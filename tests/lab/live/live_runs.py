@@ -124,13 +124,19 @@ def readme(project: Project) -> None:
         project.directory / "examples/brief/documents",
     )
     subprocess.run(
-        ["sh", "-ec", script.removeprefix("sh").split("anthill run")[0]],
+        ["sh", "-ec", script[script.index("cat >") : script.index("anthill run")]],
         cwd=project.directory,
         check=True,
     )
-    summary = project.run("research/job.toml")
+    summary = project.run(
+        "researcher.md",
+        "--input",
+        "examples/brief/documents",
+        "--goal",
+        "How do ants find short paths?",
+    )
     if summary["status"] == "succeeded":
-        result = json.loads(project.output("research.json"))
+        result = json.loads(project.output("researcher.json"))
         assert result.get("answer"), result
         assert '"quote"' in json.dumps(result) or "quotation" in str(
             summary["warnings"]

@@ -111,7 +111,10 @@ fn job_of(arguments: &ChatArguments) -> Result<JobSpec, UserError> {
 }
 
 fn is_job_file(agent: &Path) -> bool {
-    !agent.is_dir() && agent.extension().is_none_or(|ending| ending != "md")
+    !agent.is_dir()
+        && agent
+            .extension()
+            .is_none_or(|ending| !ending.eq_ignore_ascii_case("md"))
 }
 
 /// Returns the tenant that an agent's job file names, even if the job is incomplete.
@@ -430,6 +433,9 @@ impl Chat<'_> {
         self.asked = Some((job_id, approval.approval_id));
         self.screen
             .remark(&words::name(&format!("{} {}", call.row.tool, call.arguments)))?;
+        if call.row.rule.is_some() && !call.row.detail.is_empty() {
+            self.screen.remark(&words::name(&call.row.detail))?;
+        }
         self.screen
             .remark(&format!("this call needs approval: {ANSWERS}"))
     }

@@ -8,13 +8,16 @@ use clap::Command;
 const GROUPS: [(&str, &str); 5] = [
     (
         "Everyday commands",
-        "init run chat job approval console doctor explain",
+        "demo init run chat job approval console doctor explain",
     ),
     (
         "Development commands",
         "plan bundle role tool eval policy artifact knowledge mcp",
     ),
-    ("Daemon commands", "serve reload top key tenant node prices audit"),
+    (
+        "Daemon commands",
+        "serve reload top tree key tenant node prices audit",
+    ),
     ("Incident commands", "pause kill degrade resume effect"),
     ("Data commands", "backup restore migrate gc erase"),
 ];

@@ -31,9 +31,10 @@ pub enum Template {
 /// Lists files of a directory of `examples`, each with its content.
 macro_rules! example {
     ($dir:literal: $($file:literal),+) => {
-        &[$(($file, include_str!(concat!("../../../../examples/", $dir, "/", $file)))),+]
+        &[$(($file, include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/", $dir, "/", $file)))),+]
     };
 }
+pub(super) use example;
 
 impl Template {
     const fn files(self) -> &'static [(&'static str, &'static str)] {

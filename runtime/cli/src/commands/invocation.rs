@@ -6,9 +6,13 @@ use std::ffi::OsString;
 
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
-use clap::{Arg, ArgAction, ArgMatches, CommandFactory as _, FromArgMatches as _, Subcommand as _};
+use clap::{
+    Arg, ArgAction, ArgMatches, Args as _, CommandFactory as _, FromArgMatches as _, Subcommand as _,
+};
 
 use super::approval::bulk::BulkCommand;
+use super::demo::DemoArguments;
+use super::tree::TreeArguments;
 use super::{Arguments, Command, Common, RunArguments, groups};
 use crate::console::{Console, Failure};
 use crate::{call, config};
@@ -30,12 +34,18 @@ enum Action {
     BulkApproval(BulkCommand),
     /// `run --teach`.
     Teach(Box<RunArguments>),
+    Demo(DemoArguments),
+    Tree(TreeArguments),
 }
 
 impl Invocation {
     /// Returns the definition of all commands.
     pub fn definition() -> clap::Command {
-        Arguments::command().mut_subcommands(|command| match command.get_name() {
+        let added = [
+            DemoArguments::augment_args(clap::Command::new("demo")),
+            TreeArguments::augment_args(clap::Command::new("tree")),
+        ];
+        Arguments::command().subcommands(added).mut_subcommands(|command| match command.get_name() {
             "approval" => BulkCommand::augment_subcommands(command),
             "run" => command.arg(
                 Arg::new(TEACH)
@@ -58,6 +68,8 @@ impl Invocation {
             Some(("run", below)) if below.get_flag(TEACH) => {
                 Action::Teach(Box::new(RunArguments::from_arg_matches(below)?))
             }
+            Some(("demo", below)) => Action::Demo(DemoArguments::from_arg_matches(below)?),
+            Some(("tree", below)) => Action::Tree(TreeArguments::from_arg_matches(below)?),
             _ => Action::Public(Box::new(Command::from_arg_matches(&matches)?)),
         };
         Ok(Self { common, action })
@@ -75,6 +87,8 @@ impl Invocation {
                 console,
             ),
             Action::Teach(arguments) => super::run::run(&common, *arguments, true, console),
+            Action::Demo(arguments) => super::demo::demo(&common, &arguments, console),
+            Action::Tree(arguments) => super::tree::tree(&common, arguments, console),
             Action::BulkApproval(command) => command.perform(&common, console),
         }
     }

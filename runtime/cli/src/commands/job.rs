@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anthill_api::team::{TeamMember, branch};
+use anthill_api::team::{TeamMember, branch, steps_of};
 use anthill_contracts::id::{JobId, ModelName, TaskId};
 use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::event::{Frame, JobEvent};
@@ -93,7 +93,9 @@ pub(super) fn perform(common: &Common, command: JobCommand, console: &mut Consol
             JobCommand::Why { job } => {
                 let job_id = prefix::job(&*jobs, &job).await?;
                 let call = common.call_for(job_id, &connect::record_dir(&setting));
-                why::tell(&jobs.why(job_id).await?, &call, console)
+                let reasons = jobs.why(job_id).await?;
+                let labels = view::trouble::labels(&*jobs, job_id, reasons.trouble.as_deref()).await;
+                why::tell(&reasons, &labels, &call, console)
             }
             JobCommand::Diff { first, second } => {
                 let pair = [
@@ -208,7 +210,8 @@ async fn show(
         return Ok(0);
     }
     let next = next_of(jobs, &job, call).await?;
-    show_head((&job, next), console)?;
+    let labels = view::trouble::labels(jobs, job_id, job.row.trouble.as_deref()).await;
+    show_head((&job, next), &labels, console)?;
     if let Some(parent) = job.row.parent() {
         console.line(format!("  parent     {parent}"))?;
     }
@@ -258,11 +261,7 @@ async fn show(
     fields.lines(10).try_for_each(|line| console.line(line))?;
     console.line("")?;
     let parked = ledger::parked(jobs, &job.row, usize::MAX).await?;
-    show_tasks(
-        (&job, &TeamMember::all(jobs, job_id, tasks).await?),
-        &parked,
-        console,
-    )?;
+    show_team(jobs, &job, tasks, &parked, console).await?;
     if !summed.is_empty() {
         console.line("")?;
         console.line(tables::rows(&tiers::table(&summed)))?;
@@ -284,7 +283,11 @@ async fn next_of(jobs: &dyn JobReads, job: &JobView, call: &Call) -> Result<Opti
     Ok(remedy.map(|remedy| call.text(&remedy)))
 }
 
-fn show_head((shown, next): (&JobView, Option<String>), console: &mut Console) -> Result<(), Failure> {
+fn show_head(
+    (shown, next): (&JobView, Option<String>),
+    labels: &view::trouble::TaskLabels,
+    console: &mut Console,
+) -> Result<(), Failure> {
     let job = &shown.row;
     let reason = reason_of(shown).map_or_else(String::new, |reason| format!(" ({reason})"));
     let standing = word_of(shown);
@@ -309,11 +312,7 @@ fn show_head((shown, next): (&JobView, Option<String>), console: &mut Console) -
     }
     console.line(format!("  submitted  {}", words::moment(job.submitted_at)))?;
     console.line(format!("  updated    {}", words::moment(job.updated_at)))?;
-    console.line(format!(
-        "  journal    {}, lead {}",
-        words::counted(job.seq, "frame"),
-        job.epoch
-    ))?;
+    console.line(format!("  journal    {}", words::counted(job.seq, "frame")))?;
     console.line(format!("  spent      {}", words::amount(&job.spent)))?;
     for (head, line) in words::billing(&job.spent, &job.billing) {
         console.line(format!("  {head:<9}  {line}"))?;
@@ -331,7 +330,7 @@ fn show_head((shown, next): (&JobView, Option<String>), console: &mut Console) -
             words::amount(&job.saved)
         ))?;
     }
-    view::trouble::print(job.trouble.as_deref(), 10, console)?;
+    view::trouble::print(job.trouble.as_deref(), labels, 10, console)?;
     for warning in &job.warnings {
         console.line(format!("  warning    {}", words::name(warning)))?;
     }
@@ -351,6 +350,59 @@ fn degraded(tasks: &[TaskRow]) -> Option<String> {
     let highest = degraded.iter().max()?;
     let count = words::counted(degraded.len() as u64, "task");
     Some(format!("{count}, up to level {}", hold::in_words(*highest)))
+}
+
+/// Prints the tasks of a job and its children, and the causes of their restarts.
+async fn show_team(
+    jobs: &dyn JobReads,
+    job: &JobView,
+    tasks: Vec<TaskRow>,
+    parked: &BTreeMap<TaskId, CallState>,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let mut members = TeamMember::all(jobs, job.row.job_id, tasks).await?;
+    let teams: BTreeSet<JobId> = members
+        .iter()
+        .filter(|member| member.depth > 0)
+        .map(|member| member.job_id)
+        .collect();
+    let mut assignments = BTreeMap::new();
+    for job_id in teams {
+        let plan = jobs.plan(job_id).await?;
+        assignments.extend(
+            plan.iter()
+                .filter_map(|node| Some((TaskId::derive(job_id, &node.id, None), node.assignment()?))),
+        );
+    }
+    for TeamMember { task, .. } in &mut members {
+        if let Some(assignment) = assignments.get(&task.task_id) {
+            task.label.get_or_insert_with(|| words::shortened(assignment, 40));
+        }
+    }
+    show_tasks((job, &members), parked, console)?;
+    if members
+        .iter()
+        .all(|member| member.task.attempt <= 1 && member.task.child.is_none())
+    {
+        return Ok(());
+    }
+    // An older daemon lacks the route.
+    let restarts = jobs.restarts(job.row.job_id).await.unwrap_or_default();
+    for TeamMember { task, job_id, .. } in &members {
+        let ids = BTreeSet::from([task.task_id, steps_of(*job_id, task).1]);
+        for restarts in ids.iter().filter_map(|task_id| restarts.tasks.get(task_id)) {
+            let name = task
+                .label
+                .as_ref()
+                .map_or_else(|| task.node.clone(), |label| format!("{} ({label})", task.node));
+            let count = words::counted(restarts.count.into(), "restart");
+            console.line(words::name(&format!(
+                "{name}: {count}; last cause: {}",
+                restarts.last_cause
+            )))?;
+        }
+    }
+    Ok(())
 }
 
 fn show_tasks(

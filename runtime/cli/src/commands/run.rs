@@ -150,7 +150,11 @@ pub(super) fn warn_about_agents(spec: &JobSpec) {
         );
     }
     if let Some(BundleRef::Folder(path)) = &spec.bundle {
-        for warning in bundles::agent_warnings(path, &asking) {
+        let warnings = [
+            bundles::agent_warnings(path, &asking),
+            bundles::plan_warnings(path, roles.bundle()),
+        ];
+        for warning in warnings.concat() {
             notices::notice(&format!("warning: {warning}"));
         }
     }

@@ -13,7 +13,12 @@ use crate::{boot, tables, words};
 const VALUE_CHARS: usize = 60;
 
 /// Says why a job does not move, with commands that are called like this.
-pub(super) fn tell(why: &Why, call: &Call, console: &mut Console) -> Result<u8, Failure> {
+pub(super) fn tell(
+    why: &Why,
+    labels: &trouble::TaskLabels,
+    call: &Call,
+    console: &mut Console,
+) -> Result<u8, Failure> {
     if console.is_json() {
         console.document(why)?;
         return Ok(0);
@@ -29,7 +34,7 @@ pub(super) fn tell(why: &Why, call: &Call, console: &mut Console) -> Result<u8, 
             console.line(format!("  {head:<13}  {line}"))?;
         }
     }
-    trouble::print(why.trouble.as_deref(), 14, console)?;
+    trouble::print(why.trouble.as_deref(), labels, 14, console)?;
     Ok(0)
 }
 

@@ -97,6 +97,7 @@ pub(super) async fn summary(
 ) -> Result<Summary, UserError> {
     let mut summary = Summary::new((row, call), result).asking(questions(jobs, (row, call)).await);
     summary.effects = Effects::read(jobs, row).await?;
+    summary.task_labels = crate::view::trouble::labels(jobs, row.job_id, row.trouble.as_deref()).await;
     Ok(summary)
 }
 

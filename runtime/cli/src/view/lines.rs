@@ -45,7 +45,7 @@ pub(super) fn line(note: &Note) -> String {
         }
         Note::Submitted(Title { job_id, name, model }) => format!("{job_id} `{name}` started with {model}"),
         Note::Resumed { job_id, epoch } => format!("{job_id} resumed, epoch {epoch}"),
-        Note::Planned { nodes, author } => format!("plan: {} (by {author})", nodes.join(" -> ")),
+        Note::Planned { nodes, author } => plan_line(nodes, author),
         Note::PlanRefused { reasons } => format!("plan rejected: {}", reasons.join("; ")),
         Note::Expanded { node, items } => format!("{node}: {}", words::counted(*items, "item")),
         Note::Skipped { node, detail } => format!("{node}: skipped ({detail})"),
@@ -81,7 +81,7 @@ pub(super) fn line(note: &Note) -> String {
         }
         Note::Retried { task, detail, reason } => {
             let what = match reason {
-                None => "crashed, retrying",
+                None => "restarting",
                 Some(_) => "stalled, restarting",
             };
             format!("{task}: {what} ({})", words::shortened(detail, DETAIL_CHARS_MAX))
@@ -143,6 +143,15 @@ fn task_ended(end: &TaskEnd) -> String {
         parts.push(format!(": {}", words::shortened(&end.detail, DETAIL_CHARS_MAX)));
     }
     parts.concat()
+}
+
+/// Returns the line of a plan, with its author if that is a model.
+fn plan_line(nodes: &[String], author: &str) -> String {
+    let nodes = nodes.join(" -> ");
+    if author == "spec" || author.starts_with("template:") {
+        return format!("plan: {nodes}");
+    }
+    format!("plan: {nodes} (by {author})")
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use anthill_api::team::{branch, in_tree_order};
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, ModelName, TaskId};
 use anthill_contracts::job::artifact::Review;
-use anthill_contracts::job::budget::{Amount, Dimension, Usd};
+use anthill_contracts::job::budget::{Amount, Dimension};
 use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::call::{CallCounts, CallState, Verdict};
 use anthill_contracts::job::event::{Frame, JobEvent, Wording};
@@ -17,6 +17,7 @@ use anthill_contracts::job::state::{JobState, NodeState};
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::job::trouble::Trouble;
 
+use crate::view::trouble::ASSIGNMENT_CHARS_MAX;
 use crate::view::{self, exact};
 use crate::{bundles, words};
 
@@ -78,8 +79,11 @@ impl NodeProgress {
 
     fn add_subtask(&mut self, job: &JobState, task_id: TaskId) {
         let task = &job.tasks[&task_id];
+        let assignment = job.node_of(task_id).and_then(|(_, node)| node.assignment());
         self.details
-            .extend((task.spent.usd_micro > 0).then(|| Usd(task.spent.usd_micro).to_string()));
+            .extend(assignment.map(|text| words::shortened(&text, ASSIGNMENT_CHARS_MAX)));
+        self.details
+            .extend((task.spent.usd_micro > 0).then(|| words::money(task.spent.usd_micro)));
         self.details
             .extend((task.attempt > 1).then(|| words::counted(u64::from(task.attempt - 1), "restart")));
         if let Some(child) = job.children.of.get(&task_id) {
@@ -543,7 +547,7 @@ fn name_of(state: &JobState, task_id: TaskId) -> String {
     match item {
         Some(item) if state.table().is_some() => words::name(&item.label).into_owned(),
         Some(item) => format!("{} {}", node.id, words::name(&item.label)),
-        None => node.id.clone(),
+        None => super::trouble::label(node),
     }
 }
 

@@ -79,6 +79,8 @@ pub struct Summary {
     pub(crate) lessons: Option<JobLessons>,
     #[serde(skip)]
     pub(crate) lessons_line: Option<String>,
+    #[serde(skip)]
+    pub(crate) task_labels: trouble::TaskLabels,
     /// How printed commands are called.
     #[serde(skip)]
     call: Call,
@@ -192,6 +194,7 @@ impl Summary {
             effects: Effects::default(),
             lessons: None,
             lessons_line: None,
+            task_labels: trouble::TaskLabels::new(),
             call: call.clone(),
             next: resume_command(row, call)
                 .unwrap_or_else(|| call.command(&format!("job {look} {}", row.job_id))),
@@ -246,7 +249,7 @@ impl Summary {
                 words::amount(&self.saved)
             ))?;
         }
-        trouble::print(self.trouble.as_deref(), 8, console)?;
+        trouble::print(self.trouble.as_deref(), &self.task_labels, 8, console)?;
         for warning in &self.warnings {
             console.line(format!("  warning  {}", words::name(warning)))?;
         }
@@ -279,7 +282,7 @@ impl Summary {
             let scores: Vec<String> = self.curve.iter().map(|score| format!("{score:.2}")).collect();
             let scores = scores.join(" ");
             console.line(format!(
-                "  curve    {scores}, the bundle's recent jobs, ending with this one"
+                "  history  {scores}: the scores of the bundle's recent jobs, this one last"
             ))?;
         }
         Ok(())

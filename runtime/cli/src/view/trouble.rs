@@ -1,15 +1,70 @@
-//! The failed items and tool calls of a job, as lines.
+//! The failed items and tool calls of a job, as lines that name their tasks.
 
+use std::collections::BTreeMap;
+
+use anthill_contracts::id::{JobId, TaskId};
+use anthill_contracts::job::plan::PlanNode;
 use anthill_contracts::job::trouble::Trouble;
+use anthill_contracts::ports::colony::JobReads;
 
+use super::fields::Fields;
 use crate::console::{Console, Failure};
-use crate::view::fields::Fields;
 use crate::words;
 
-/// Prints the failures under a label of this width.
-pub(crate) fn print(trouble: Option<&Trouble>, width: usize, console: &mut Console) -> Result<(), Failure> {
+/// Maximum length of an assignment beside a task's name.
+pub(super) const ASSIGNMENT_CHARS_MAX: usize = 40;
+
+/// The labels of a job's tasks, other than those of maps.
+pub(crate) type TaskLabels = BTreeMap<TaskId, String>;
+
+/// Returns a node's name, with its role and assignment if it is a subtask.
+pub(super) fn label(node: &PlanNode) -> String {
+    match node.role.as_ref().zip(node.assignment()) {
+        Some((role, assignment)) => format!(
+            "{} ({role}: {})",
+            node.id,
+            words::shortened(&assignment, ASSIGNMENT_CHARS_MAX)
+        ),
+        None => node.id.clone(),
+    }
+}
+
+/// Reads the labels if a job has trouble. Without them, tasks are named by their ids.
+pub(crate) async fn labels(jobs: &dyn JobReads, job_id: JobId, trouble: Option<&Trouble>) -> TaskLabels {
+    if trouble.is_none() {
+        return TaskLabels::new();
+    }
+    let plan = jobs.plan(job_id).await.unwrap_or_default();
+    plan.iter()
+        .map(|node| (TaskId::derive(job_id, &node.id, None), label(node)))
+        .collect()
+}
+
+/// Prints one line for each failure, under the heading `failed` in a column of this width.
+pub(crate) fn print(
+    trouble: Option<&Trouble>,
+    labels: &TaskLabels,
+    width: usize,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let Some(trouble) = trouble else { return Ok(()) };
+    let mut lines = trouble.lines();
+    for (line, task) in lines.iter_mut().zip(&trouble.tasks) {
+        if let Some(about) = labels
+            .get(&task.task_id)
+            .and_then(|label| label.strip_prefix(&task.node))
+        {
+            *line = line.replacen("`:", &format!("`{about}:"), 1);
+        }
+    }
+    for (line, tool) in lines.iter_mut().rev().zip(trouble.tools.iter().rev()) {
+        let task = labels
+            .get(&tool.task_id)
+            .cloned()
+            .unwrap_or_else(|| tool.task_id.to_string());
+        *line = format!("{line}; in {task}");
+    }
     let mut fields = Fields::default();
-    let lines = trouble.into_iter().flat_map(Trouble::lines);
-    fields.add("failed", lines.map(|line| words::name(&line).into_owned()));
+    fields.add("failed", lines.iter().map(|line| words::name(line).into_owned()));
     fields.lines(width).try_for_each(|line| console.line(line))
 }

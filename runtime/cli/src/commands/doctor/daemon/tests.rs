@@ -122,7 +122,7 @@ fn a_node_that_is_away_or_behind_is_told_of() {
     check(
         &behind,
         Some(
-            "1 000 facts from this node not received yet; replication catches up automatically; its certificate expired at \
+            "1,000 facts from this node not received yet; replication catches up automatically; its certificate expired at \
              2027-01-15 08:00:00; it can rejoin with a new token",
         ),
     );

@@ -1,0 +1,108 @@
+//! `anthill demo`: two nodes answer support tickets, through a crash, an approval and a kill.
+//!
+//! The nodes are ordinary daemons, and the project is an ordinary bundle. The demo stages only the faults, and serves the shop and a
+//! stand-in for a model, whose own counts are its figures.
+
+mod nodes;
+mod project;
+mod screen;
+mod servers;
+mod stand_in;
+mod story;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use clap::Args;
+use serde_json::json;
+
+use self::nodes::DemoNode;
+use self::project::Project;
+use self::screen::Screen;
+use self::servers::{Counts, Servers};
+use self::story::Story;
+use super::Common;
+use crate::console::{Console, Failure};
+use crate::signals::Signals;
+use crate::{blocking, call, words};
+
+/// Watch a team of agents on two nodes survive faults and learn; needs no key
+#[derive(Debug, Args)]
+pub(super) struct DemoArguments {
+    /// The folder of the demo's project. An existing project is run as it is, with your changes
+    #[arg(default_value = "anthill-demo")]
+    dir: PathBuf,
+    /// A text file with one ticket per line, or a CSV file. Each node gets half. Default: the project's `tickets.txt`
+    #[arg(long, value_name = "FILE")]
+    tickets: Option<PathBuf>,
+    /// Run without lessons, for comparison
+    #[arg(long)]
+    no_learning: bool,
+}
+
+pub(super) fn demo(common: &Common, arguments: &DemoArguments, console: &mut Console) -> Result<u8, Failure> {
+    let project = Project::open(&arguments.dir, arguments.tickets.as_deref())?;
+    let scratch = tempfile::tempdir().map_err(|error| failed("create a temporary directory", &error))?;
+    let counts = blocking::block_on(async {
+        let mut signals = Signals::listen()?;
+        let servers = Servers::bind().await?;
+        let specs = project.jobs(scratch.path(), servers.address, !arguments.no_learning)?;
+        let mut nodes = ["one", "two"].map(|name| DemoNode::new(scratch.path(), name, servers.address));
+        let story = Story::new(Screen::new(console), Arc::clone(&servers.counts));
+        let ended = tokio::select! {
+            // Ctrl-C reaches the nodes too, and must not be reported as their failure.
+            biased;
+            () = signals.next_stop() => Ok(false),
+            told = Box::pin(story.tell(&mut nodes, specs)) => told.map(|()| true),
+            never = servers.serve() => never,
+        };
+        for node in &mut nodes {
+            node.kill().await;
+        }
+        Ok(ended?.then(|| servers.counts.read().clone()))
+    })?;
+    let Some(counts) = counts else {
+        return Ok(codes::INTERRUPTED.exit);
+    };
+    report(common, arguments, &counts, console)?;
+    Ok(0)
+}
+
+fn report(
+    common: &Common,
+    arguments: &DemoArguments,
+    counts: &Counts,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    if console.is_json() {
+        return console.document(
+            &json!({ "project": arguments.dir, "nodes": counts.nodes, "refunds": counts.refunds }),
+        );
+    }
+    console.line("\nCounted by the stand-in:  tickets  replies rejected  model calls")?;
+    for (name, node) in &counts.nodes {
+        let name = format!("node {name}");
+        console.line(format!(
+            "  {name:<22}  {:>7}  {:>16}  {:>11}",
+            node.tickets.len(),
+            node.rejected.len(),
+            node.calls
+        ))?;
+    }
+    let paid = words::counted(counts.refunds.values().sum(), "refund");
+    let orders = words::counted(counts.refunds.len() as u64, "order");
+    console.line(format!("Counted by the shop: {paid} paid, for {orders}"))?;
+    let dir = call::path(&arguments.dir);
+    let command = common
+        .call()
+        .command(&format!("run {dir} --input YOUR_TICKETS --model anthropic/MODEL"));
+    console.line(format!(
+        "\nThe project is in {dir}. Edit it, and run it on your own tickets:\n  {command}"
+    ))
+}
+
+fn failed(action: &str, cause: &dyn std::fmt::Display) -> UserError {
+    UserError::new(&codes::DEMO_FAILED, format!("the demo cannot {action}: {cause}"))
+}

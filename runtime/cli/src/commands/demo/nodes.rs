@@ -1,0 +1,145 @@
+//! The demo's nodes: daemons of this program, as child processes with their data in a temporary directory.
+
+use std::fs::{self, File};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use anthill_api::{Address, Client};
+use anthill_contracts::fault::UserError;
+use anthill_contracts::ports::colony::Colony;
+use tokio::process::{Child, Command};
+
+use super::failed;
+use crate::config;
+
+/// The number of times that a starting daemon is asked whether it is up, and the time between them.
+const POLLS_MAX: u32 = 1200;
+const POLL: Duration = Duration::from_millis(50);
+
+pub(super) struct DemoNode {
+    pub(super) name: &'static str,
+    dir: PathBuf,
+    servers: SocketAddr,
+    process: Option<Child>,
+    /// Its API, while it runs.
+    pub(super) colony: Option<Colony>,
+}
+
+impl DemoNode {
+    pub(super) fn new(scratch: &Path, name: &'static str, servers: SocketAddr) -> Self {
+        Self {
+            name,
+            dir: scratch.join(name),
+            servers,
+            process: None,
+            colony: None,
+        }
+    }
+
+    /// Starts two nodes as a fleet, with the commands of the manual.
+    pub(super) async fn start_fleet([one, two]: &mut [Self; 2]) -> Result<(), UserError> {
+        let address = one.configure()?.to_string();
+        one.run(&["node", "ca", "init", "--name", one.name]).await?;
+        one.start().await?;
+        let token = one.run(&["node", "join-token"]).await?;
+        two.configure()?;
+        two.run(&["node", "join", &address, token.trim(), "--name", two.name])
+            .await?;
+        two.start().await
+    }
+
+    /// Writes its configuration, and returns the address at which its fleet reaches it.
+    fn configure(&self) -> Result<SocketAddr, UserError> {
+        let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|listener| listener.local_addr());
+        let fleet = free.map_err(|error| failed("find a free port", &error))?;
+        let (name, servers) = (self.name, self.servers);
+        // A random control group would give some runs no lessons, and one person both submits and approves.
+        let config = format!(
+            r#"
+            data.dir = "."
+            serve.listen = "off"
+            telemetry.metrics_addr = "127.0.0.1:0"
+            fleet.listen = "{fleet}"
+            cluster.name = "{name}"
+            knowledge.control_share = 0.0
+            policy.self_approval = true
+            models.providers.demo = {{ kind = "openai", base_url = "http://{servers}/{name}/v1" }}
+            "#
+        );
+        let written =
+            fs::create_dir_all(&self.dir).and_then(|()| fs::write(self.dir.join("anthill.toml"), config));
+        written.map_err(|error| failed("write a configuration", &error))?;
+        Ok(fleet)
+    }
+
+    pub(super) async fn start(&mut self) -> Result<(), UserError> {
+        let cannot_start =
+            |cause: &dyn std::fmt::Display| failed(&format!("start node {}", self.name), cause);
+        let log_path = self.dir.join("log");
+        let log = File::create(&log_path).map_err(|error| cannot_start(&error))?;
+        let spawned = self
+            .command(&["serve"])?
+            .stdout(Stdio::null())
+            .stderr(log)
+            .spawn();
+        let process = self
+            .process
+            .insert(spawned.map_err(|error| cannot_start(&error))?);
+        let colony = Client::new(&Address::Socket(self.dir.join("anthill.sock")), None)?.colony(None);
+        for _ in 0..POLLS_MAX {
+            if self.dir.join("anthill.sock").exists() && colony.jobs.actor_tree(None).await.is_ok() {
+                self.colony = Some(colony);
+                return Ok(());
+            }
+            if !matches!(process.try_wait(), Ok(None)) {
+                break;
+            }
+            tokio::time::sleep(POLL).await;
+        }
+        Err(cannot_start(
+            &fs::read_to_string(log_path).unwrap_or_default().trim(),
+        ))
+    }
+
+    /// Kills it as `kill -9` does, and waits until it is gone.
+    pub(super) async fn kill(&mut self) {
+        self.colony = None;
+        if let Some(mut process) = self.process.take() {
+            // It fails only for a process that has ended.
+            let _ = process.kill().await;
+        }
+    }
+
+    async fn run(&self, arguments: &[&str]) -> Result<String, UserError> {
+        let cannot_run = |cause: &dyn std::fmt::Display| failed(&format!("set up node {}", self.name), cause);
+        let output = self
+            .command(arguments)?
+            .output()
+            .await
+            .map_err(|error| cannot_run(&error))?;
+        if !output.status.success() {
+            return Err(cannot_run(&String::from_utf8_lossy(&output.stderr).trim()));
+        }
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    }
+
+    fn command(&self, arguments: &[&str]) -> Result<Command, UserError> {
+        let program = std::env::current_exe().map_err(|error| failed("find its own program", &error))?;
+        // The user's settings, keys and proxies must not reach the nodes.
+        let kept = config::environment()
+            .into_iter()
+            .filter(|(name, _)| ["PATH", "HOME", "TMPDIR"].contains(&name.as_str()));
+        let mut command = Command::new(program);
+        command
+            .args(arguments)
+            .args(["--config", "anthill.toml"])
+            .current_dir(&self.dir)
+            .env_clear()
+            .envs(kept)
+            .stdin(Stdio::null())
+            .kill_on_drop(true);
+        Ok(command)
+    }
+}

@@ -1,0 +1,115 @@
+//! The demo's output. In a terminal the live tree is drawn below the story; elsewhere there are only plain lines.
+
+use std::io::IsTerminal as _;
+use std::time::Duration;
+
+use anthill_contracts::ports::actor_tree::NodeTree;
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use tokio::sync::mpsc::Receiver;
+
+use crate::console::{Console, Failure};
+use crate::view::actor_tree::{self, terminal_size};
+use crate::{blocking, words};
+
+/// The time after which an unanswered question counts as approved.
+const ANSWER_WAIT: Duration = Duration::from_secs(10);
+
+/// The width of the story's lines, and that of their labels.
+const WIDTH: usize = 80;
+const LABEL_WIDTH: usize = 10;
+
+pub(super) struct Screen<'a> {
+    console: &'a mut Console,
+    live: Option<ProgressBar>,
+    /// The lines that the user types, once a question has been asked.
+    typed: Option<Receiver<String>>,
+}
+
+impl<'a> Screen<'a> {
+    pub(super) fn new(console: &'a mut Console) -> Self {
+        let live = ProgressBar::with_draw_target(None, ProgressDrawTarget::stdout());
+        live.set_style(ProgressStyle::with_template("{msg}").expect("the template is valid"));
+        Self {
+            live: Some(live).filter(|live| !live.is_hidden() && !console.is_json()),
+            console,
+            typed: None,
+        }
+    }
+
+    /// Adds a labelled paragraph to the story.
+    pub(super) fn say(&mut self, label: &str, text: &str) -> Result<(), Failure> {
+        let width = terminal_size().map_or(WIDTH, |(width, _)| width.min(WIDTH));
+        let mut lines = vec![format!("{label:LABEL_WIDTH$}")];
+        for word in words::name(text).split_whitespace() {
+            match lines
+                .last_mut()
+                .filter(|line| line.chars().count() + word.chars().count() < width)
+            {
+                Some(line) => *line = format!("{line} {word}"),
+                None => lines.push(format!("{:LABEL_WIDTH$} {word}", "")),
+            }
+        }
+        self.print(&lines)
+    }
+
+    fn print(&mut self, lines: &[String]) -> Result<(), Failure> {
+        if self.console.is_json() {
+            return Ok(());
+        }
+        let mut print = || lines.iter().try_for_each(|line| self.console.line(line));
+        match &self.live {
+            Some(live) => live.suspend(print),
+            None => print(),
+        }
+    }
+
+    /// Redraws the live tree.
+    pub(super) fn draw(&self, nodes: &[NodeTree]) {
+        if let Some(live) = &self.live {
+            let (width, height) = terminal_size().unwrap_or((WIDTH, usize::MAX));
+            let mut lines = actor_tree::lines(nodes, false, width.saturating_sub(1));
+            lines.truncate(height.saturating_sub(3));
+            live.set_message(format!(" \n{}", lines.join("\n")));
+        }
+    }
+
+    /// Prints the tree once, unless it is drawn live.
+    pub(super) fn snapshot(&mut self, nodes: &[NodeTree]) -> Result<(), Failure> {
+        if self.live.is_some() {
+            return Ok(());
+        }
+        let lines = [
+            vec![String::new()],
+            actor_tree::lines(nodes, false, WIDTH),
+            vec![String::new()],
+        ];
+        self.print(&lines.concat())
+    }
+
+    /// Asks in a terminal whether to approve a call. Returns `None` if nobody has answered.
+    pub(super) async fn ask(&mut self, call: &str) -> Result<Option<bool>, Failure> {
+        let Some(live) = self.live.as_ref().filter(|_| std::io::stdin().is_terminal()) else {
+            return Ok(None);
+        };
+        // The echo of the answer would move the cursor below the tree.
+        live.set_message("");
+        let seconds = ANSWER_WAIT.as_secs();
+        self.say("", &format!("Approve {call}? Press Enter, or type n and Enter to deny. The demo approves it after {seconds} s."))?;
+        let typed = self.typed.get_or_insert_with(blocking::input_lines);
+        let answer = tokio::time::timeout(ANSWER_WAIT, typed.recv())
+            .await
+            .ok()
+            .flatten();
+        // An unfinished line must not reach the shell.
+        let _ = rustix::termios::tcflush(std::io::stdin(), rustix::termios::QueueSelector::IFlush);
+        Ok(answer.map(|answer| matches!(answer.trim().to_lowercase().as_str(), "" | "y" | "yes")))
+    }
+}
+
+impl Drop for Screen<'_> {
+    fn drop(&mut self) {
+        if let Some(live) = &self.live {
+            live.finish_and_clear();
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! The demo's shop, and the endpoint of its stand-in for a model. Both count the requests that they get.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anthill_contracts::fault::UserError;
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::body::{Bytes, Incoming};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Request, Response};
+use hyper_util::rt::TokioIo;
+use serde::{Serialize, Serializer};
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+
+use super::failed;
+use super::stand_in::{self, Answer};
+
+/// The stand-in's time for each response, so that people can follow the tree.
+const LATENCY: Duration = Duration::from_millis(600);
+
+const REQUEST_BYTES_MAX: usize = 1024 * 1024;
+
+/// The requests that the servers have had.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Counts {
+    /// By the name of the node that sent them.
+    pub(super) nodes: BTreeMap<String, NodeCounts>,
+    /// The number of refunds of each order. The shop does not recognize a repeated request.
+    pub(super) refunds: BTreeMap<String, u64>,
+}
+
+/// One node's requests to the stand-in.
+#[derive(Debug, Clone, Default, Serialize)]
+pub(super) struct NodeCounts {
+    pub(super) calls: u64,
+    /// The tickets to which it wrote a reply.
+    #[serde(serialize_with = "as_count")]
+    pub(super) tickets: BTreeSet<String>,
+    /// The tickets whose reply it had to write again.
+    #[serde(serialize_with = "as_count")]
+    pub(super) rejected: BTreeSet<String>,
+}
+
+fn as_count<S: Serializer>(tickets: &BTreeSet<String>, serializer: S) -> Result<S::Ok, S::Error> {
+    tickets.len().serialize(serializer)
+}
+
+#[derive(Debug, Default)]
+pub(super) struct SharedCounts(Mutex<Counts>);
+
+impl SharedCounts {
+    pub(super) fn read(&self) -> MutexGuard<'_, Counts> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(super) struct Servers {
+    listener: TcpListener,
+    pub(super) address: SocketAddr,
+    pub(super) counts: Arc<SharedCounts>,
+}
+
+impl Servers {
+    pub(super) async fn bind() -> Result<Self, UserError> {
+        let cannot_listen = |error| failed("listen on a loopback port", &error);
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
+            .await
+            .map_err(cannot_listen)?;
+        Ok(Self {
+            address: listener.local_addr().map_err(cannot_listen)?,
+            listener,
+            counts: Arc::default(),
+        })
+    }
+
+    /// Serves until it is dropped.
+    pub(super) async fn serve<T>(&self) -> T {
+        let mut connections = JoinSet::new();
+        loop {
+            let Ok((stream, _)) = self.listener.accept().await else {
+                tokio::time::sleep(LATENCY).await;
+                continue;
+            };
+            let counts = Arc::clone(&self.counts);
+            let service = service_fn(move |request| respond(Arc::clone(&counts), request));
+            connections.spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
+        }
+    }
+}
+
+async fn respond(
+    counts: Arc<SharedCounts>,
+    request: Request<Incoming>,
+) -> Result<Response<Full<Bytes>>, Infallible> {
+    let first = request
+        .uri()
+        .path()
+        .split('/')
+        .nth(1)
+        .unwrap_or_default()
+        .to_owned();
+    let body = Limited::new(request.into_body(), REQUEST_BYTES_MAX)
+        .collect()
+        .await;
+    let body: Value = body
+        .ok()
+        .and_then(|body| serde_json::from_slice(&body.to_bytes()).ok())
+        .unwrap_or_default();
+    let (status, kind, text) = if first == "refunds" && body["order"].is_number() {
+        *counts
+            .read()
+            .refunds
+            .entry(body["order"].to_string())
+            .or_default() += 1;
+        (200, "text/plain", format!("refunded: {body}"))
+    } else if body["messages"].is_array() {
+        let answer = stand_in::answer(&body);
+        count(counts.read().nodes.entry(first).or_default(), &answer);
+        tokio::time::sleep(LATENCY).await;
+        (200, "text/event-stream", stream_of(&body, answer))
+    } else {
+        (404, "text/plain", String::new())
+    };
+    let response = Response::builder().status(status).header("content-type", kind);
+    Ok(response.body(text.into()).unwrap_or_default())
+}
+
+fn count(node: &mut NodeCounts, answer: &Answer) {
+    node.calls += 1;
+    if let Answer::Reply {
+        ticket, is_revision, ..
+    } = answer
+    {
+        node.tickets.insert(ticket.clone());
+        node.rejected.extend(is_revision.then(|| ticket.clone()));
+    }
+}
+
+/// Returns an answer as a stream of the Chat Completions API.
+fn stream_of(request: &Value, answer: Answer) -> String {
+    let turn = request["messages"].as_array().map_or(0, Vec::len);
+    let (delta, finish) = match answer {
+        Answer::Text(text) | Answer::Reply { text, .. } => (json!({ "content": text }), "stop"),
+        Answer::Calls(calls) => {
+            let calls = calls.into_iter().enumerate().map(|(index, (name, arguments))| {
+                let function = json!({ "name": name, "arguments": arguments.to_string() });
+                json!({ "index": index, "id": format!("call_{turn}_{index}"), "type": "function", "function": function })
+            });
+            (json!({ "tool_calls": calls.collect::<Vec<_>>() }), "tool_calls")
+        }
+    };
+    let usage = json!({ "prompt_tokens": request.to_string().len() / 4, "completion_tokens": delta.to_string().len() / 4 });
+    let event =
+        json!({ "choices": [{ "index": 0, "delta": delta, "finish_reason": finish }], "usage": usage });
+    format!("data: {event}\n\ndata: [DONE]\n\n")
+}

@@ -1,0 +1,323 @@
+//! Runs the demo's two jobs, injects its faults, and reports what the journals and the nodes show.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::JobId;
+use anthill_contracts::job::call::{CallState, Verdict};
+use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::ports::actor_tree::{ActorRow, NodeTree};
+use anthill_contracts::ports::calls::{CallFilter, CallView};
+use anthill_contracts::ports::colony::{Colony, Submission};
+use anthill_contracts::ports::store::JobStatus;
+
+use super::failed;
+use super::nodes::DemoNode;
+use super::screen::Screen;
+use super::servers::SharedCounts;
+use crate::console::Failure;
+use crate::words;
+
+/// The time between two looks at the nodes.
+const TICK: Duration = Duration::from_millis(150);
+
+/// The time for which a killed node stays down, so that people see it.
+const DOWNTIME: Duration = Duration::from_millis(1500);
+
+/// The number of ticks for which the second node is given time to receive the lessons.
+const GOSSIP_TICKS_MAX: u32 = 100;
+
+pub(super) struct Story<'a> {
+    screen: Screen<'a>,
+    counts: Arc<SharedCounts>,
+    /// The things that are done or told only once.
+    past: BTreeSet<String>,
+}
+
+/// A job that is being watched.
+struct Watched {
+    job_id: JobId,
+    /// The position of its node.
+    node: usize,
+    next_seq: u64,
+}
+
+impl<'a> Story<'a> {
+    pub(super) fn new(screen: Screen<'a>, counts: Arc<SharedCounts>) -> Self {
+        Self {
+            screen,
+            counts,
+            past: BTreeSet::new(),
+        }
+    }
+
+    pub(super) async fn tell(
+        mut self,
+        nodes: &mut [DemoNode; 2],
+        [first, second]: [JobSpec; 2],
+    ) -> Result<(), Failure> {
+        self.screen.say(
+            "demo",
+            "Two real nodes answer support tickets. The model is a stand-in that reads only its request. Only the faults are staged.",
+        )?;
+        DemoNode::start_fleet(nodes).await?;
+        self.screen.say(
+            "node one",
+            "A lead reads Monday's tickets and delegates them to its sub-leads.",
+        )?;
+        let job_id = self.run(nodes, 0, first).await?;
+        self.share(nodes, job_id).await?;
+        self.screen.say(
+            "node two",
+            "A new team, with the same prompts, takes Tuesday's tickets.",
+        )?;
+        let job_id = self.run(nodes, 1, second).await?;
+        let used = colony(&nodes[1])?.jobs.lessons(job_id).await?.used;
+        let received = used.iter().filter(|lesson| lesson.node.is_some()).count();
+        let received = words::counted(received as u64, "lesson");
+        self.screen.say(
+            "node two",
+            &format!("Its agents were shown {received} from node one."),
+        )
+    }
+
+    /// Runs a job to its end. The first node's job meets the faults.
+    async fn run(&mut self, nodes: &mut [DemoNode; 2], node: usize, spec: JobSpec) -> Result<JobId, Failure> {
+        let job_id = colony(&nodes[node])?
+            .control
+            .submit(Submission { spec, key: None })
+            .await?;
+        let mut job = Watched {
+            job_id,
+            node,
+            next_seq: 1,
+        };
+        loop {
+            let trees = self.draw(nodes).await;
+            let api = colony(&nodes[node])?;
+            let row = api.jobs.show(job_id).await?.row;
+            self.narrate(&api, &mut job).await?;
+            let may_continue = matches!(
+                row.reason,
+                None | Some(ReasonCode::AwaitingApproval | ReasonCode::Interrupted)
+            );
+            if row.status == JobStatus::Succeeded {
+                return Ok(job_id);
+            } else if row.status.is_terminal() || !may_continue {
+                return Err(failed("finish its job", &row.detail.unwrap_or_default()).into());
+            }
+            let filter = CallFilter {
+                job_id: Some(job_id),
+                state: Some(CallState::Waiting),
+                rows_max: 1,
+                ..CallFilter::default()
+            };
+            let waiting = api.jobs.calls(filter).await?.pop();
+            if let Some(call) = waiting
+                .as_ref()
+                .filter(|call| self.past.insert(call.row.call_id.to_string()))
+            {
+                self.screen.say(
+                    "approval",
+                    &format!("{} cannot be undone, so it waits for a person.", describe(call)),
+                )?;
+            }
+            if job.node == 0 && !self.past.contains("kill") {
+                self.disturb(
+                    nodes,
+                    &trees,
+                    job_id,
+                    row.reason == Some(ReasonCode::AwaitingApproval),
+                )
+                .await?;
+            } else if let Some(call) = waiting.filter(|_| row.status == JobStatus::Paused) {
+                self.approve(&api, &call).await?;
+            }
+            tokio::time::sleep(TICK).await;
+        }
+    }
+
+    /// Crashes an agent that delegates to nobody. Later, once a reply is written or only approvals are left, kills the node.
+    async fn disturb(
+        &mut self,
+        nodes: &mut [DemoNode; 2],
+        trees: &[NodeTree],
+        job_id: JobId,
+        is_paused: bool,
+    ) -> Result<(), Failure> {
+        let rows = &trees[0].actors;
+        if rows.iter().any(|row| row.restarts > 0 && row.can_crash())
+            && self.past.insert("snapshot".to_owned())
+        {
+            return self.screen.snapshot(trees);
+        }
+        let is_clerk =
+            |row: &&ActorRow| row.can_crash() && row.assignment.is_some() && row.strategy.is_none();
+        if let Some(clerk) = rows
+            .iter()
+            .rfind(is_clerk)
+            .filter(|_| !self.past.contains("crash"))
+        {
+            // It may have ended meanwhile, and then another one is crashed.
+            if colony(&nodes[0])?
+                .control
+                .crash(clerk.id.clone().unwrap_or_default())
+                .await
+                .is_ok()
+            {
+                self.past.insert("crash".to_owned());
+                self.screen
+                    .say("fault", &format!("The demo crashes the agent {}.", clerk.name))?;
+            }
+            return Ok(());
+        }
+        let has_replied = self
+            .counts
+            .read()
+            .nodes
+            .get("one")
+            .is_some_and(|node| !node.tickets.is_empty());
+        if is_paused || has_replied && self.past.contains("reviewed") {
+            self.past.insert("kill".to_owned());
+            self.screen.say(
+                "fault",
+                "The demo kills node one with SIGKILL, and starts it again.",
+            )?;
+            nodes[0].kill().await;
+            self.draw(nodes).await;
+            tokio::time::sleep(DOWNTIME).await;
+            nodes[0].start().await?;
+            let spent = colony(&nodes[0])?.jobs.show(job_id).await?.row.spent;
+            let steps = words::counted(spent.steps, "step");
+            self.screen.say(
+                "resume",
+                &format!("Node one continues from the {steps} in its journal."),
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Approves a refund, which only the demo's shop gets. Any other call is one that the user has added, and is denied.
+    async fn approve(&mut self, api: &Colony, call: &CallView) -> Result<(), Failure> {
+        let Some(approval) = &call.row.approval else {
+            return Ok(());
+        };
+        let name = describe(call);
+        let mut answer = Some(false);
+        if call.row.tool == "refund" {
+            // Only the first is a question, so that other tickets cannot prolong the demo.
+            answer = if self.past.insert("question".to_owned()) {
+                self.screen.ask(&name).await?
+            } else {
+                None
+            };
+        }
+        let (verdict, text) = match answer {
+            None => (Verdict::Approve, format!("The demo approves {name}.")),
+            Some(true) => (Verdict::Approve, format!("You approved {name}.")),
+            Some(false) => (
+                Verdict::Deny("not approved".to_owned()),
+                format!("{name} is denied."),
+            ),
+        };
+        api.control.approve(approval.approval_id, verdict).await?;
+        self.screen.say("approval", &text)
+    }
+
+    /// Tells the first event of each kind that the story is about.
+    async fn narrate(&mut self, api: &Colony, job: &mut Watched) -> Result<(), Failure> {
+        let frames = api.jobs.frames(job.job_id, job.next_seq, 1000).await?;
+        job.next_seq = frames.last().map_or(job.next_seq, |frame| frame.seq + 1);
+        for event in frames.iter().flat_map(|frame| &frame.events) {
+            if matches!(event, JobEvent::ArtifactReviewed { .. }) {
+                self.past.insert("reviewed".to_owned());
+            }
+            let (label, text) = match event {
+                JobEvent::TaskRetried { .. } => (
+                    "restart",
+                    "Its supervisor restarts it, and the others keep working.".to_owned(),
+                ),
+                JobEvent::SharedArtifactChanged { version, .. } if job.node == 0 => (
+                    "blackboard",
+                    format!("The team shares the artifact `{}`.", version.name),
+                ),
+                JobEvent::ArtifactReviewed { review, .. } if !review.accepted() => {
+                    let objection = review
+                        .violations
+                        .first()
+                        .map_or("", |violation| &violation.detail);
+                    ("check", format!("A reply is rejected: {objection}"))
+                }
+                _ => continue,
+            };
+            if self.past.insert(format!("{label} {}", job.node)) {
+                self.screen.say(label, &text)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until the second node has what the first has learned.
+    async fn share(&mut self, nodes: &[DemoNode; 2], job_id: JobId) -> Result<(), Failure> {
+        let learned = colony(&nodes[0])?.jobs.lessons(job_id).await?.learned;
+        let lessons = words::counted(learned.len() as u64, "lesson");
+        self.screen
+            .say("lesson", &format!("Node one is done, and has learned {lessons}."))?;
+        if learned.is_empty() {
+            return Ok(());
+        }
+        let knowledge = colony(&nodes[1])?.knowledge;
+        for _ in 0..GOSSIP_TICKS_MAX {
+            self.draw(nodes).await;
+            if futures::future::try_join_all(learned.iter().map(|lesson| knowledge.signal(*lesson)))
+                .await
+                .is_ok()
+            {
+                return self
+                    .screen
+                    .say("gossip", "Node two has received what node one learned.");
+            }
+            tokio::time::sleep(TICK).await;
+        }
+        self.screen
+            .say("gossip", "Node two has not received them all yet.")
+    }
+
+    /// Reads and draws the tree of each node.
+    async fn draw(&self, nodes: &[DemoNode; 2]) -> Vec<NodeTree> {
+        let mut trees = Vec::new();
+        for node in nodes {
+            let mut tree = NodeTree::default();
+            node.name.clone_into(&mut tree.name);
+            tree.error = Some("down".to_owned());
+            if let Some(api) = &node.colony {
+                tree = api
+                    .jobs
+                    .actor_tree(None)
+                    .await
+                    .ok()
+                    .and_then(|mut all| all.nodes.pop())
+                    .unwrap_or(tree);
+            }
+            trees.push(tree);
+        }
+        self.screen.draw(&trees);
+        trees
+    }
+}
+
+fn colony(node: &DemoNode) -> Result<Colony, UserError> {
+    node.colony
+        .clone()
+        .ok_or_else(|| failed("reach a node", &node.name))
+}
+
+fn describe(call: &CallView) -> String {
+    let arguments = call.arguments.as_object().into_iter().flatten();
+    let arguments: Vec<String> = arguments.map(|(name, value)| format!("{name}={value}")).collect();
+    format!("{}({})", call.row.tool, arguments.join(", "))
+}

@@ -1,0 +1,53 @@
+//! `anthill tree`: shows a daemon's live supervision tree, or crashes one of its actors.
+
+use clap::Args;
+
+use super::{Common, prefix};
+use crate::console::{Console, Failure};
+use crate::view::actor_tree;
+use crate::{blocking, connect};
+
+/// Show the live supervisors and actors of each node, or crash one
+#[derive(Debug, Args)]
+pub(super) struct TreeArguments {
+    /// Show only this job and its child jobs
+    job: Option<String>,
+    /// Show each actor's id instead of its work
+    #[arg(long)]
+    ids: bool,
+    /// Kill the actor with this name, role or id, so that its supervisor restarts it. This is audited
+    #[arg(long, value_name = "ACTOR", conflicts_with_all = ["job", "ids"])]
+    crash: Option<String>,
+}
+
+pub(super) fn tree(common: &Common, arguments: TreeArguments, console: &mut Console) -> Result<u8, Failure> {
+    let setting = common.begin(None)?;
+    blocking::block_on(async {
+        let colony = connect::daemon(&setting, None).await?;
+        if let Some(actor) = arguments.crash {
+            let row = colony.control.crash(actor).await?;
+            if console.is_json() {
+                console.document(&row)?;
+            } else {
+                console.line(format!("crashed {}", row.id.unwrap_or(row.name)))?;
+            }
+            return Ok(0);
+        }
+        let job_id = match &arguments.job {
+            Some(job) => Some(prefix::job(&*colony.jobs, job).await?),
+            None => None,
+        };
+        let tree = colony.jobs.actor_tree(job_id).await?;
+        if console.is_json() {
+            console.document(&tree)?;
+            return Ok(0);
+        }
+        let width = actor_tree::terminal_size()
+            .filter(|_| !arguments.ids)
+            .map_or(usize::MAX, |(width, _)| width);
+        for line in actor_tree::lines(&tree.nodes, arguments.ids, width) {
+            console.line(line)?;
+        }
+        Ok(0)
+    })
+}

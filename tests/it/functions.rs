@@ -1,0 +1,208 @@
+//! Python functions as tools and checks, and the parts that are loaded beside roles wherever those are.
+
+use anthill_kit::cli::Workplace;
+use anthill_kit::finished::Finished;
+use anthill_kit::model_server::{ModelServer, Protocol, ToolAsk};
+
+const TOOL: &str = r#"# anthill: effect = "read"
+async def stock(part: str, extra: int = 0) -> dict[str, int]:
+    """Returns the units in stock.
+
+    Args:
+        part: A singular name.
+    """
+    print("noise")
+    return {"available": {"bolt": 120}[part] + extra}
+"#;
+
+const CHECK: &str = "def polite(answer, task):\n    assert task['role']\n    if 'Thanks' not in str(answer):\n        return 'Say Thanks.'\n";
+
+const ROLE: &str = "---\ntools: [stock]\nanthill:\n  checks: [programs/polite.py]\n---\nAnswer.";
+
+/// Calls `stock` if it is offered, repeats the result, and thanks only when told to.
+fn model() -> ModelServer {
+    ModelServer::start(|call| match call.tool_outcomes().pop() {
+        None if call.body()["tools"].to_string().contains("A singular name.") => call.asks(&[ToolAsk {
+            id: "c",
+            name: "stock",
+            args: r#"{"part": "bolt"}"#,
+        }]),
+        None => call.says("No tool."),
+        Some((_, result)) if call.body().to_string().contains("Say Thanks.") => {
+            call.says(format!("{result} Thanks"))
+        }
+        Some((_, result)) => call.says(result),
+    })
+}
+
+fn place(server: &ModelServer, files: &[(&str, &str)]) -> Workplace {
+    let place = Workplace::default();
+    place.write("a.toml", server.config(Protocol::Openai, ""));
+    for (path, text) in [("p/tools/stock.py", TOOL), ("p/programs/polite.py", CHECK)]
+        .iter()
+        .chain(files)
+    {
+        place.write(path, text);
+    }
+    place
+}
+
+fn run(place: &Workplace, path: &str) -> Finished {
+    place.run([
+        "run", path, "--goal", "Bolts?", "--model", "fake/m", "--config", "a.toml",
+    ])
+}
+
+#[test]
+fn functions_beside_the_roles_work_in_every_layout() {
+    let manifest = ("p/bundle.toml", "name = 'p'");
+    let unrelated = [
+        ("p/tools/ruff.toml", "[lint"),
+        ("p/plans/trip.toml", "[days"),
+        ("p/tools/build.py", "print(1)"),
+    ];
+    for (path, files) in [
+        ("p", &[("p/clerk.md", ROLE)][..]),
+        ("p", &[("p/clerk.md", ROLE), manifest]),
+        ("p", &[("p/roles/clerk.md", ROLE)]),
+        ("p", &[("p/roles/clerk.md", ROLE), manifest]),
+        ("p", &[&[("p/clerk.md", ROLE)][..], &unrelated].concat()),
+        (
+            "p",
+            &[&[("p/.claude/agents/clerk.md", ROLE)][..], &unrelated].concat(),
+        ),
+        ("p/clerk.MD", &[&[("p/clerk.MD", ROLE)][..], &unrelated].concat()),
+        ("p/roles/clerk.md", &[("p/roles/clerk.md", ROLE)]),
+        ("p/.claude/agents", &[("p/.claude/agents/clerk.md", ROLE)]),
+        (
+            "p/agents/clerk.md",
+            &[
+                ("p/agents/clerk.md", ROLE),
+                ("p/policy.toml", "default = 'allow'"),
+            ],
+        ),
+    ] {
+        let server = model();
+        let finished = run(&place(&server, files), path);
+        finished.ok();
+        let last = server.calls().pop().expect("a call").body().to_string();
+        assert!(
+            last.contains("120") && last.contains("Say Thanks.") && !last.contains("noise"),
+            "{files:?}: {last}"
+        );
+    }
+}
+
+#[test]
+fn a_role_never_runs_without_a_tool_of_its_folder() {
+    let agent = (
+        "p/clerk.md",
+        "---\ndescription: Answers.\ntools: [stock, WebFetch]\n---\nAnswer.",
+    );
+    for (from, to, part) in [
+        ("# anthill: effect = \"read\"", "", "does not declare its effect"),
+        ("\"read\"", "\"raed\"", "stock.py:1: "),
+        ("def stock", "def other", "has no function `stock`"),
+        ("part: str", "part: Part", "`Part` of `part`"),
+    ] {
+        let server = model();
+        let place = place(&server, &[agent, ("p/tools/stock.py", &TOOL.replace(from, to))]);
+        let error = run(&place, "p").refused(2, "AH0115");
+        assert!(
+            error.contains(part) && error.matches("remedy").count() == 1,
+            "{error}"
+        );
+        assert!(server.calls().is_empty());
+    }
+}
+
+#[test]
+fn an_exception_names_its_line_and_is_no_verdict() {
+    let server = model();
+    let place = place(
+        &server,
+        &[
+            ("p/clerk.md", ROLE),
+            (
+                "p/programs/polite.py",
+                "def polite(answer):\n    return {}['key']",
+            ),
+        ],
+    );
+    let finished = run(&place, "p");
+    assert_ne!(finished.exit(), Some(0));
+    assert!(
+        finished.stderr().contains("KeyError: 'key' (polite.py, line 2)"),
+        "{finished:?}"
+    );
+}
+
+#[test]
+fn a_plan_that_leaves_out_review_gets_a_warning() {
+    let server = model();
+    for (review, warns) in [("", true), ("review = false", false), ("review = true", false)] {
+        let plan = format!("[[nodes]]\nid = 'work'\nkind = 'agent'\nrole = 'clerk'\n{review}");
+        let finished = run(
+            &place(&server, &[("p/clerk.md", ROLE), ("p/plans/default.toml", &plan)]),
+            "p",
+        );
+        finished.ok();
+        assert_eq!(
+            finished
+                .stderr()
+                .contains("checks of the role `clerk` will not run"),
+            warns,
+            "{finished:?}"
+        );
+    }
+}
+
+#[test]
+fn a_check_that_exits_before_it_runs_accepts_nothing() {
+    let server = model();
+    let check = format!("{CHECK}import sys\nsys.exit()");
+    let place = place(&server, &[("p/clerk.md", ROLE), ("p/programs/polite.py", &check)]);
+    assert!(run(&place, "p").stderr().contains("could not be evaluated"));
+}
+
+#[test]
+fn a_result_is_json_whatever_its_type() {
+    let tool = "# anthill: effect = 'read'\nimport dataclasses, datetime\n@dataclasses.dataclass\nclass Part:\n    sizes: set\n\
+        def stock(count: int):\n    'Lists.'\n    yield from [Part({1}), float('nan'), datetime.date(2027, 1, 2), *range(count)]\n";
+    let place = place(&model(), &[("p/clerk.md", ROLE), ("p/tools/stock.py", tool)]);
+    let result = place.run(["tool", "try", "p", "stock", r#"{"count": 1.0}"#]).ok();
+    assert!(
+        result.contains(r#"[{"sizes":[1]},null,"2027-01-02",0]"#),
+        "{result}"
+    );
+}
+
+#[test]
+fn an_agents_name_and_prompt_load_no_part() {
+    let server = model();
+    let files = [
+        (
+            "p/.claude/agents/deploy.md",
+            "---\nname: deploy\ndescription: Deploys.\n---\nReview programs/ and deploy.",
+        ),
+        ("p/tools/deploy.toml", "region = 'eu'"),
+        ("p/contracts/deploy.json", "[1]"),
+        ("p/programs/large.bin", &"x".repeat(2 << 20)),
+    ];
+    place(&server, &files).run(["bundle", "check", "p"]).ok();
+}
+
+#[test]
+fn a_pushed_bundle_keeps_the_tools_beside_its_roles() {
+    let node = anthill_kit::served::Served::start("");
+    node.place
+        .write("p/clerk.md", "---\ntools: [rates]\nanthill: {}\n---\nAnswer.");
+    let tool = "description = 'Rates.'\neffect = 'read'\nurl = 'https://api.example.org/rates'\nhosts = ['api.example.org']";
+    node.place.write("p/tools/rates.toml", tool);
+    node.place.run(["bundle", "push", "p"]).ok();
+    assert!(
+        node.admin(("GET", "/v1/bundles/p"), None)
+            .text()
+            .contains("api.example.org")
+    );
+}
