@@ -24,9 +24,15 @@ use self::screen::Screen;
 use self::servers::{Counts, Servers};
 use self::story::Story;
 use super::Common;
+use super::init::example;
 use crate::console::{Console, Failure};
 use crate::signals::Signals;
 use crate::{blocking, call, words};
+
+/// The files of its project.
+const FILES: &[(&str, &str)] = example!("demo":
+    "job.toml", "tickets.txt", "chief.md", "refunds.md", "questions.md", "clerk.md", "tools/order.toml", "tools/refund.toml",
+    "programs/check.sh", "programs/order.sh", "programs/orders.csv", "programs/refund.sh");
 
 /// Watch a team of agents on two nodes survive faults and learn; needs no key
 #[derive(Debug, Args)]

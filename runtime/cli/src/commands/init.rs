@@ -31,7 +31,7 @@ pub enum Template {
 /// Lists files of a directory of `examples`, each with its content.
 macro_rules! example {
     ($dir:literal: $($file:literal),+) => {
-        &[$(($file, include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/", $dir, "/", $file)))),+]
+        &[$(($file, include_str!(concat!("../../../../examples/", $dir, "/", $file)))),+]
     };
 }
 pub(super) use example;

@@ -10,13 +10,8 @@ use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::text_file;
 
-use super::failed;
-use crate::commands::init::example;
+use super::{FILES, failed};
 use crate::{bundles, document};
-
-const FILES: &[(&str, &str)] = example!("demo":
-    "job.toml", "tickets.txt", "chief.md", "refunds.md", "questions.md", "clerk.md", "tools/order.toml", "tools/refund.toml",
-    "programs/check.sh", "programs/order.sh", "programs/orders.csv", "programs/refund.sh");
 
 /// Maximum number of tickets, which keeps the demo short.
 const TICKETS_MAX: usize = 40;
