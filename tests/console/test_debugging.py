@@ -162,6 +162,8 @@ def test_spending_is_charted_by_day_model_and_bundle(daemon, page):
 
 
 def test_an_operator_crashes_an_actor_of_the_tree(daemon, page):
+    daemon.script([{"text": "Hello."}])
+    daemon.start()
     sign_in(page, f"{daemon.url}/console/tree", daemon.admin)
     row = page.locator("#actors tr", has_text="knowledge")
     row.get_by_role("link", name="Crash").click()
