@@ -96,11 +96,11 @@ fn a_directory_needs_a_goal_and_one_lead_and_keeps_to_its_job_file() {
             "anthill.toml",
         ])
     };
-    assert!(team.place.run(["run", "."]).stderr().contains("--goal"));
     team.place
         .write("job.toml", "name = \"job\"\ngoal = \"Go.\"\nbudget.steps = 1");
     assert_eq!(run().exit(), Some(3));
     std::fs::remove_file(team.place.path("job.toml")).expect("it exists");
+    assert!(team.place.run(["run", "."]).stderr().contains("--goal"));
     run().ok();
     assert_eq!(team.calls_of("helper").len(), 30);
     team.role("rival", "", "delegates: [helper]");
