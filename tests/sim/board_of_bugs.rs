@@ -328,13 +328,16 @@ fn finds_a_memo_key_that_is_blind_to_content() {
         memo_without_content: true,
         ..LeadBugs::default()
     };
-    finds(
-        "memo key without content",
-        Bugs {
+    // It shows only where a changed document is read again, which is rare in the usual histories.
+    let setup = Setup {
+        bugs: Bugs {
             lead,
             ..Bugs::default()
         },
-    );
+        kind: Kind::Restless,
+        ..Setup::default()
+    };
+    finds_among("memo key without content", setup);
 }
 
 #[test]
