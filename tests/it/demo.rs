@@ -102,3 +102,12 @@ fn other_files_are_never_overwritten() {
     place.run(["demo"]).refused(2, "AH0114");
     assert_eq!(place.read("anthill-demo/chief.md"), "Mine.");
 }
+
+#[test]
+fn a_repeated_ticket_is_rejected() {
+    let place = place();
+    place.write("mine.txt", "Hello\nWhere is 1004?\nHello\n");
+    let finished = place.run(["demo", "--tickets", "mine.txt"]);
+    assert_eq!(finished.exit(), Some(2));
+    assert!(finished.stderr().contains("`Hello` occurs twice"), "{finished:?}");
+}

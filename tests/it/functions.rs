@@ -206,3 +206,87 @@ fn a_pushed_bundle_keeps_the_tools_beside_its_roles() {
             .contains("api.example.org")
     );
 }
+
+#[test]
+fn a_check_that_returns_a_failed_search_accepts_nothing() {
+    for (result, is_error) in [
+        ("re.search('Never', answer)", true),
+        ("re.search('Never', answer) if answer else None", true),
+        ("re.search('Never', answer) and True", true),
+        ("'Empty.' if not answer else None", false),
+        ("[] or None", false),
+    ] {
+        let server = model();
+        let check = format!("import re\ndef polite(answer):\n    return {result}");
+        let place = place(&server, &[("p/clerk.md", ROLE), ("p/programs/polite.py", &check)]);
+        let finished = run(&place, "p");
+        assert_eq!(finished.exit() != Some(0), is_error, "{result}: {finished:?}");
+        assert_eq!(
+            finished.stderr().contains("(polite.py, line 3)"),
+            is_error,
+            "{finished:?}"
+        );
+    }
+}
+
+#[test]
+fn an_unnamed_contract_is_loaded_or_reported() {
+    let role = "---\ndescription: Notes.\ntools: [append_artifact]\n---\nAnswer.";
+    for path in ["p/clerk.md", "p/.claude/agents/clerk.md"] {
+        let check = |contract: &str| {
+            let place = place(&model(), &[(path, role), ("p/contracts/findings.json", contract)]);
+            place.run(["bundle", "check", "p", "--json"])
+        };
+        check("\u{feff}{\"type\": \"object\"}").ok();
+        check(r#"{"type": "lease"}"#).ok();
+        for invalid in [r#"{"type": "object",}"#, r#"{"properties": 1}"#] {
+            let finished = check(invalid);
+            assert_eq!(finished.exit(), Some(2), "{path}: {finished:?}");
+            assert!(format!("{finished:?}").contains("findings.json"), "{finished:?}");
+        }
+    }
+}
+
+#[test]
+fn a_function_gets_the_secrets_and_permissions_of_its_comments() {
+    let place = place(&model(), &[("p/clerk.md", ROLE)]);
+    let secret = place.write("secret", "a-secret-of-22-letters");
+    let rates = place.write("data/rates", "1.25");
+    let tool = format!(
+        "# anthill: effect = 'read'\n# anthill: secrets = {{ KEY = 'file:{}' }}\n# anthill: may = {{ read = ['{}'] }}\nimport os\n\
+         def stock():\n    'Reads.'\n    return [len(os.environ['KEY']), open('{1}').read()]\n",
+        secret.display(),
+        rates.display()
+    );
+    place.write("p/tools/stock.py", tool);
+    let result = place.run(["tool", "try", "p", "stock", "{}"]).ok();
+    assert!(result.contains(r#"[22,"1.25"]"#), "{result}");
+}
+
+#[test]
+fn a_write_that_exits_with_65_or_cannot_be_imported_is_not_in_doubt() {
+    for (body, message) in [
+        ("    print('Sold out.')\n    sys.exit(65)", "Sold out."),
+        ("import absent_module", "absent_module"),
+    ] {
+        let server = model();
+        let tool = format!(
+            "# anthill: effect = 'irreversible'\nimport sys\ndef stock(part: str):\n    'A singular name.'\n{body}"
+        );
+        let place = place(
+            &server,
+            &[
+                ("p/clerk.md", ROLE),
+                ("p/tools/stock.py", &tool),
+                ("policy.toml", "default = 'allow'"),
+            ],
+        );
+        place.write(
+            "a.toml",
+            server.config(Protocol::Openai, "[policy]\nfile = 'policy.toml'"),
+        );
+        run(&place, "p").ok();
+        let last = server.calls().pop().expect("a call").body().to_string();
+        assert!(last.contains(message), "{last}");
+    }
+}

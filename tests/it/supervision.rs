@@ -1,10 +1,12 @@
 //! The live tree, crashes on request, and the strategies by which a lead restarts its members.
 //!
 //! The lead delegates the members of `team[A|B]` at once. A member `NAME:TOOL` calls that tool, and then waits for the model until the
-//! test releases it. One named `quick` does not wait, one named `held` waits before its call too, and one named `broken` fails.
+//! test releases it. One named `quick` does not wait, one named `held` waits before its call too, one named `broken` fails, and
+//! one named `slow` fails after a delay.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use anthill_kit::cli::Workplace;
 use anthill_kit::cluster::Cluster;
@@ -85,13 +87,16 @@ fn respond(books: &Mutex<Books>, call: &Call) -> Response {
             args: "{}",
         }]);
     }
-    if member == "broken" {
+    if member == "slow" {
+        wait_up_to(Duration::from_millis(250), || None::<()>);
+    }
+    if member == "broken" || member == "slow" {
         return Response::json(
             400,
             &json!({ "error": { "code": "content_filter", "message": "content_filter" } }),
         );
     }
-    let start = books().starts[member];
+    let start = books().starts.get(member).copied().unwrap_or_default();
     books().waiting.insert(member.to_owned(), start);
     wait_up_to(WAIT_MAX, || {
         (member == "quick" || books().is_released).then_some(())
@@ -465,5 +470,67 @@ fn child_jobs_are_not_counted_as_open_jobs() {
     assert_eq!(
         ["running", "waiting", "asking"].map(jobs),
         [1.0, 0.0, 0.0].map(Some)
+    );
+}
+
+#[test]
+fn a_member_that_never_reaches_the_limit_of_a_period_restarts_20_times() {
+    let team = Team::start();
+    let node = team.daemon("supervise: {restarts: 5, within: 1s, backoff: 0s}", false);
+    let job = node.wait_until(&team.submit(&node, "slow:peek"), "failed");
+    assert!(text(&job["detail"]).contains("restarted 20 times"), "{job}");
+    assert_eq!(team.books().starts["slow"], 21);
+}
+
+#[test]
+fn the_fourth_crash_stops_a_leads_job_and_an_executors_node() {
+    let team = Team::start();
+    let mut node = team.daemon("", false);
+    let job_id = team.submit(&node, "a:peek");
+    team.wait_for_starts(&[("a", 1)]);
+    let crash_four_times = |name| {
+        for restarts in 0..4 {
+            wait_for("the restart", || {
+                (running(&node, name)["restarts"] == restarts).then_some(())
+            });
+            crash(&node, name);
+        }
+    };
+    crash_four_times("lead");
+    wait_for("the job to stop", || {
+        (node.job(&job_id)["status"] != "running").then_some(())
+    });
+    team.books().is_released = true;
+    node.place.run(["job", "resume", &job_id]).ok();
+    team.finish(&node, &job_id);
+    crash_four_times("executor");
+    wait_for("the node to stop", || node.has_ended().then_some(()));
+}
+
+#[test]
+fn a_job_runs_while_the_knowledge_actor_is_down() {
+    let team = Team::start();
+    let node = team.daemon("", false);
+    // Each crash doubles the backoff.
+    for _ in 0..8 {
+        crash(&node, "knowledge");
+    }
+    team.finish(&node, &team.submit(&node, "quick:peek"));
+}
+
+#[test]
+fn the_tree_shows_100_jobs_and_counts_the_others() {
+    let team = Team::start();
+    let node = team.daemon("", false);
+    for _ in 0..101 {
+        team.submit(&node, "a:peek");
+    }
+    let leads = rows(&node, &node.admin_key)
+        .into_iter()
+        .filter(|row| row["name"] == "lead");
+    assert_eq!(leads.count(), 100);
+    assert_eq!(
+        node.admin(("GET", "/v1/tree"), None).json()["nodes"][0]["omitted"],
+        1
     );
 }

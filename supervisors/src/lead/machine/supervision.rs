@@ -342,3 +342,17 @@ fn backoff_ms(supervision: Supervision, earlier: u32) -> u64 {
         .saturating_mul(1 << doublings.min(20))
         .min(BACKOFF_MS_MAX.max(first))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backoff_doubles_up_to_30_seconds_or_the_first_wait() {
+        let waits = |supervision| [0, 1, 2, 3, 99].map(|earlier| backoff_ms(supervision, earlier));
+        let starting_at = |seconds| Supervision::default().backoff(Duration::from_secs(seconds));
+        assert_eq!(waits(Supervision::default()), [0, 1000, 2000, 4000, 30_000]);
+        assert_eq!(waits(starting_at(5)), [5000, 10_000, 20_000, 30_000, 30_000]);
+        assert_eq!(waits(starting_at(60)), [60_000; 5]);
+    }
+}

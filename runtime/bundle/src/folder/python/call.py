@@ -1,5 +1,6 @@
 """Calls a bundle's Python function: `tool NAME` for tools/NAME.py, or `check NAME` for programs/NAME.py."""
 
+import ast
 import enum
 import importlib.util
 import inspect
@@ -16,15 +17,50 @@ BROKEN = 2
 NOT_CALLED = 65
 
 
+def verdict(value: Any) -> Any:
+    if value is None:
+        raise TypeError(
+            "the check returned an expression that is None, as a failed search is: return True to accept, or the objections as text"
+        )
+    return value
+
+
+class GuardReturns(ast.NodeTransformer):
+    """Makes a check fail if it returns a computed `None`. Otherwise `return re.search(..)` would accept what it does not match."""
+
+    def guard(self, value: ast.expr) -> ast.expr:
+        if isinstance(value, ast.IfExp):
+            value.body = self.guard(value.body)
+            value.orelse = self.guard(value.orelse)
+        elif isinstance(value, ast.BoolOp) and isinstance(value.op, ast.Or):
+            value.values[-1] = self.guard(value.values[-1])
+        elif not isinstance(value, ast.Constant):
+            call = ast.Call(ast.Name("_anthill_verdict", ast.Load()), [value], [])
+            return ast.fix_missing_locations(ast.copy_location(call, value))
+        return value
+
+    def visit(self, node: ast.AST) -> ast.AST:
+        if isinstance(node, ast.Return) and node.value:
+            node.value = self.guard(node.value)
+        is_nested = isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef))
+        return node if is_nested else self.generic_visit(node)
+
+
 def load(folder: str, name: str) -> Callable[..., Any]:
     sys.path.extend(os.path.abspath(path) for path in ["programs", "."])
-    spec = importlib.util.spec_from_file_location(
-        f"{folder}_{name}", f"{folder}/{name}.py"
-    )
-    assert spec is not None and spec.loader is not None
+    path = os.path.abspath(f"{folder}/{name}.py")
+    spec = importlib.util.spec_from_file_location(f"{folder}_{name}", path)
+    assert spec is not None
     module = sys.modules[spec.name] = importlib.util.module_from_spec(spec)
-    spec.loader.exec_module(module)
-    function: Callable[..., Any] = getattr(module, name.replace("-", "_"))
+    name = name.replace("-", "_")
+    with open(path, "rb") as file:
+        tree = ast.parse(file.read(), path)
+    for node in tree.body if folder == "programs" else []:
+        if getattr(node, "name", None) == name:
+            GuardReturns().generic_visit(node)
+    vars(module)["_anthill_verdict"] = verdict
+    exec(compile(tree, path, "exec"), vars(module))
+    function: Callable[..., Any] = getattr(module, name)
     return function
 
 
@@ -92,7 +128,7 @@ def check(function: Callable[..., Any], given: dict[str, Any]) -> tuple[int, str
         isinstance(line, str) for line in objections
     ):
         raise TypeError(
-            f"the check returned {result!r}: return None to accept, or the objections as text"
+            f"the check returned {result!r}: return True to accept, or the objections as text"
         )
     return REJECTED, "\n".join(objections)
 

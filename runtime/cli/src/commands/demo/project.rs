@@ -98,7 +98,7 @@ fn write(path: &Path, bytes: &[u8]) -> Result<(), UserError> {
     })
 }
 
-/// Returns the distinct tickets of a file, each as one line.
+/// Returns the tickets of a file, each as one line. They must differ, because the demo identifies them by their text.
 fn read_tickets(path: &Path) -> Result<Vec<String>, UserError> {
     let invalid = |why: &dyn std::fmt::Display| {
         UserError::new(
@@ -131,7 +131,12 @@ fn read_tickets(path: &Path) -> Result<Vec<String>, UserError> {
         .iter()
         .map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "))
     {
-        if !line.is_empty() && !tickets.contains(&line) {
+        if tickets.contains(&line) {
+            return Err(invalid(&format!(
+                "`{line}` occurs twice; remove one, or number them"
+            )));
+        }
+        if !line.is_empty() {
             tickets.push(line);
         }
     }

@@ -127,7 +127,9 @@ fn is_part(name: &str, bytes: Option<&[u8]>, roles: Roles, files: &Files) -> boo
     let Some((stem, ending)) = name.split_once('/').and_then(|(_, file)| file.rsplit_once('.')) else {
         return false;
     };
-    let text = String::from_utf8_lossy(bytes.unwrap_or_default());
+    let bytes = bytes.unwrap_or_default();
+    let text =
+        text_file::decode(bytes.to_vec()).unwrap_or_else(|_| String::from_utf8_lossy(bytes).into_owned());
     let is_own = roles == Roles::Directory;
     let is_named = || {
         let is_separator = |character: char| !character.is_alphanumeric() && !"_-".contains(character);
@@ -137,16 +139,43 @@ fn is_part(name: &str, bytes: Option<&[u8]>, roles: Roles, files: &Files) -> boo
                 .any(|word| word == stem)
         })
     };
-    let is_schema = || {
-        serde_json::from_str::<Value>(&text)
-            .is_ok_and(|schema| schema["type"] == "object" || schema["type"] == "array")
+    // A role that changes artifacts uses their contracts without naming them.
+    let has_artifacts = || {
+        files.iter().any(|(path, bytes)| {
+            let references = references(path, bytes);
+            references.contains("_artifact") || references.contains("proposes")
+        })
     };
     match (name.split('/').next(), ending) {
         (Some(TOOLS), "toml") => is_own && text.contains("effect") || is_named(),
         (Some(TOOLS), "py") => is_own && text.contains("anthill:") || is_named(),
-        (Some("contracts"), "json") => is_own && is_schema() || is_named(),
+        (Some("contracts"), "json") => (is_own || has_artifacts()) && is_schema(&text) || is_named(),
         (Some("plans"), "toml") => is_own && text.contains("nodes") && text.contains("kind"),
         _ => false,
+    }
+}
+
+/// Whether a text is a JSON Schema, or a malformed attempt at one, which must be reported and not skipped.
+fn is_schema(text: &str) -> bool {
+    const KEYWORDS: [&str; 9] = [
+        "$schema",
+        "$ref",
+        "properties",
+        "required",
+        "items",
+        "enum",
+        "allOf",
+        "anyOf",
+        "oneOf",
+    ];
+    const TYPES: [&str; 6] = ["object", "array", "string", "number", "integer", "boolean"];
+    match serde_json::from_str::<Value>(text) {
+        Ok(schema) => {
+            KEYWORDS.iter().any(|key| schema.get(key).is_some())
+                || TYPES.iter().any(|name| schema["type"] == *name)
+                || schema["type"].is_array()
+        }
+        Err(_) => KEYWORDS.iter().chain(&TYPES).any(|word| text.contains(word)),
     }
 }
 
