@@ -126,7 +126,7 @@ impl ExecutorHandle {
         let places = &self.arguments.get()?.turns.own_tools;
         Some(
             places
-                .turn_of((context.setting.tenant.clone(), context.job_id))
+                .turn_of(context.setting.tenant.clone(), context.job_id)
                 .await,
         )
     }
@@ -237,13 +237,12 @@ impl ExecutorState {
             Some(seconds) => (&turns.own_tools, seconds + PATIENCE),
             None => (&turns.tools, self.arguments.call_time_max),
         };
-        let (toolbox, places) = (Arc::clone(&self.arguments.toolbox), Arc::clone(places));
+        let toolbox = Arc::clone(&self.arguments.toolbox);
+        let places = Arc::clone(places);
         // In a workspace, a call that has failed may succeed after any edit.
         let is_guarded = own.is_some() || context.workspace.is_none();
-        let (guards, kept) = (
-            self.arguments.guards.clone().filter(|_| is_guarded),
-            self.kept.clone(),
-        );
+        let guards = self.arguments.guards.clone().filter(|_| is_guarded);
+        let kept = self.kept.clone();
         async move {
             let (reply, _permit) = answer_to;
             let judged = guards.map(|desk| desk.judge(&context, &call));
@@ -254,9 +253,10 @@ impl ExecutorState {
             let key = kept::key(&context, &mut call);
             let running = async move {
                 // A call that waits for the result of an equal one takes no turn.
-                let turn = (&places, (context.setting.tenant.clone(), context.job_id));
-                let running = watched(watch, run_in_time((&*toolbox, time_max), context, call));
-                let running = in_turn(turn, counted((&*clock, label), running));
+                let tenant = context.setting.tenant.clone();
+                let job_id = context.job_id;
+                let running = watched(watch, run_in_time(&*toolbox, time_max, context, call));
+                let running = in_turn(&places, tenant, job_id, counted(&*clock, label, running));
                 match key {
                     // On the heap: beside its state every other call's would be small.
                     Some(key) => Box::pin(kept.or_run(key, running)).await,
@@ -284,16 +284,19 @@ async fn abandoned<T>(reply: &RpcReplyPort<T>) {
 
 /// Begins something for a job of a tenant when its turn has come.
 async fn in_turn<T>(
-    (places, whose): (&Arc<Places>, (TenantId, JobId)),
+    places: &Arc<Places>,
+    tenant: TenantId,
+    job_id: JobId,
     running: impl Future<Output = T>,
 ) -> T {
-    let _turn = places.turn_of(whose).await;
+    let _turn = places.turn_of(tenant, job_id).await;
     running.await
 }
 
 /// Runs a call for as long as it may take.
 async fn run_in_time(
-    (toolbox, time_max): (&dyn Toolbox, Duration),
+    toolbox: &dyn Toolbox,
+    time_max: Duration,
     context: ToolContext,
     call: ToolCall,
 ) -> ToolOutput {
@@ -303,10 +306,7 @@ async fn run_in_time(
 }
 
 /// Counts a call of a tool with the time that it takes.
-async fn counted(
-    (clock, tool): (&dyn Clock, Arc<str>),
-    running: impl Future<Output = ToolOutput>,
-) -> ToolOutput {
+async fn counted(clock: &dyn Clock, tool: Arc<str>, running: impl Future<Output = ToolOutput>) -> ToolOutput {
     let began = clock.mono();
     let output = running.await;
     let outcome = match &output {

@@ -242,7 +242,7 @@ impl Gate {
             parts.models.check(&origin.tenant, model)?;
             parts.disk.go_on(&origin.tenant).await?;
             // Before its turn: a call that waits for money must not keep a place at the provider from another tenant's.
-            let drawing = parts.accounts.draw(&origin.tenant, (model, worst));
+            let drawing = parts.accounts.draw(&origin.tenant, model, worst);
             let draw = parts.holds.unless_held(origin, Some(callee), drawing).await??;
             waits.are_for_provider(draw.reserved());
             let mut request = pin!(asking(Arc::<Waits>::clone(&waits)));
@@ -360,7 +360,7 @@ impl Gate {
         Some(Outlook {
             hold: parts.holds.before(job).map(|hold| Hold::clone(&hold)),
             is_short: parts.accounts.stop_again(job),
-            waits: parts.turns.waits_of((&job.tenant, job.job_id)),
+            waits: parts.turns.waits_of(&job.tenant, job.job_id),
             requests: parts.under_way.of(job.job_id),
             workers: parts.workers.waits_of(job.job_id),
         })

@@ -455,7 +455,8 @@ impl Inbox {
     async fn next(&self) -> Option<Vec<u8>> {
         loop {
             let wait = {
-                let (mut state, now) = (self.lock_unexpired(), self.clock.mono());
+                let mut state = self.lock_unexpired();
+                let now = self.clock.mono();
                 if state.end.is_some() {
                     return None;
                 }

@@ -40,7 +40,8 @@ pub enum MemoInput<'a> {
 pub fn memo_key(
     spec: &JobSpec,
     node: &PlanNode,
-    (roles, natives): (&Roles, &Natives),
+    roles: &Roles,
+    natives: &Natives,
     input: MemoInput<'_>,
 ) -> Option<Digest> {
     let role = roles.get(node.role.as_ref()?)?;
@@ -70,7 +71,7 @@ pub fn memo_key(
         return None;
     }
     let own_tools = own_tools(roles, role)?;
-    let opinion = opinion(spec, node, (roles, role));
+    let opinion = opinion(spec, node, roles, role);
     let wishes = composer_of(natives, &role.spec).map(|composer| composer.wishes(spec));
     let mut parts = json!({
         "version": MEMO_VERSION,
@@ -130,7 +131,7 @@ pub fn context_of_rows(
         {
             return None;
         }
-        members.push(json!([name, role.digest, opinion(spec, node, (roles, role))]));
+        members.push(json!([name, role.digest, opinion(spec, node, roles, role)]));
     }
     let bundle = roles.bundle();
     let parts = json!([
@@ -165,7 +166,7 @@ fn own_tools(roles: &Roles, role: &ReadyRole) -> Option<Vec<Digest>> {
 }
 
 /// Whose opinion is asked for, and in which words.
-fn opinion(spec: &JobSpec, node: &PlanNode, (roles, role): (&Roles, &ReadyRole)) -> Option<Value> {
+fn opinion(spec: &JobSpec, node: &PlanNode, roles: &Roles, role: &ReadyRole) -> Option<Value> {
     let critic = role.spec.critic().filter(|_| node.review && spec.review.opinion);
     let critic = roles.get(critic?)?;
     let model = spec.review.model.as_ref().unwrap_or(&spec.model);

@@ -47,7 +47,8 @@ const PLAN_BYTES_MAX: usize = 256 * 1024;
 pub fn plan_of(
     spec: &JobSpec,
     roles: &Roles,
-    (documents, learned): (usize, Option<&str>),
+    documents: usize,
+    learned: Option<&str>,
 ) -> Option<(Plan, String)> {
     let bundle = roles.bundle();
     let name = match &spec.shape {
@@ -99,7 +100,8 @@ pub struct PlanContext<'a> {
 
 /// The work of writing a plan, or of writing one anew that has failed.
 pub fn plan_order(spec: &JobSpec, roles: &Arc<Roles>, ground: PlanContext<'_>) -> WorkOrder {
-    let (bundle, documents) = (roles.bundle(), ground.documents);
+    let bundle = roles.bundle();
+    let documents = ground.documents;
     let usual = bundle.plans.get(bundle.usual_plan(documents));
     let example = ground.plan.or(usual).map(|plan| json!(without_questions(plan)));
     let example = example.unwrap_or_default();
@@ -123,7 +125,7 @@ pub fn plan_order(spec: &JobSpec, roles: &Arc<Roles>, ground: PlanContext<'_>) -
         data: fields(data),
         ..Material::default()
     };
-    WorkOrder::new(spec, (roles, roles.planner()), material)
+    WorkOrder::new(spec, roles, roles.planner(), material)
 }
 
 /// The plan as a model could write it, which asks no person.

@@ -46,7 +46,7 @@ impl Behavior for PlannerTask {
             };
             let order = plan_order(&self.spec, &ports.roles, ground);
             let prompts = order.shown(self.receipt.as_ref()).prompts()?;
-            let replay = replay((self, ports), &self.past, prompts).await?;
+            let replay = replay(self, ports, &self.past, prompts).await?;
             Ok(Prepared::Ask { replay })
         })
     }

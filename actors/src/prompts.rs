@@ -130,7 +130,7 @@ impl Manifest {
 
 impl WorkOrder {
     /// Work of a job in a role.
-    pub fn new(spec: &JobSpec, (roles, role): (&Arc<Roles>, &Arc<ReadyRole>), material: Material) -> Self {
+    pub fn new(spec: &JobSpec, roles: &Arc<Roles>, role: &Arc<ReadyRole>, material: Material) -> Self {
         Self {
             roles: Arc::clone(roles),
             role: Arc::clone(role),

@@ -168,7 +168,7 @@ impl Behavior for CriticBehavior {
             };
             let role = ports.role(critic)?;
             let spec = &self.task.spec;
-            let order = WorkOrder::new(spec, (&ports.roles, &role), material)
+            let order = WorkOrder::new(spec, &ports.roles, &role, material)
                 .for_critic(spec, &self.task.node)
                 .warned(self.task.receipt.as_ref())
                 .within_window(&*ports.models);
@@ -181,7 +181,7 @@ impl Behavior for CriticBehavior {
             } else {
                 self.task.past.clone()
             };
-            let replay = replay((self, ports), &past, prompts).await?;
+            let replay = replay(self, ports, &past, prompts).await?;
             Ok(Prepared::Ask { replay })
         })
     }
@@ -238,11 +238,11 @@ impl CriticBehavior {
         let (body, contract) = match &subject.work {
             Work::Reused(body, contract) => (blob(ports, *body).await?, contract.clone()),
             Work::Posted(number) => {
-                let version = posted(ports, (subject.artifact_id, *number)).await?;
+                let version = posted(ports, subject.artifact_id, *number).await?;
                 let body = match &version.change {
                     None => blob(ports, version.body).await?,
                     Some(change) => {
-                        let proposal = proposal::merge(ports, (&version, change)).await?;
+                        let proposal = proposal::merge(ports, &version, change).await?;
                         // A critic prepares once; a second filling would bring the same.
                         match &self.proposal.get_or_init(|| proposal).outcome {
                             Ok((_, body)) => body.clone(),
@@ -275,7 +275,8 @@ impl CriticBehavior {
         author: &Arc<ReadyRole>,
         work: WorkView,
     ) -> Result<Verdict, NativeError> {
-        let (looking, read) = (Arc::clone(author), work.body.clone());
+        let looking = Arc::clone(author);
+        let read = work.body.clone();
         let violations = on_sources(ports, move |_| looking.violations(read.bytes())).await?;
         let mut verdict = Verdict {
             violations,
@@ -301,7 +302,7 @@ impl CriticBehavior {
                 }
                 CheckSpec::Program(program) => {
                     let input = self.check_input(ports, author, &work).await?;
-                    let found = program::check(ports, author, (program, &input), self.workspace()).await?;
+                    let found = program::check(ports, author, program, &input, self.workspace()).await?;
                     has_passed |= found.accepted();
                     found
                 }
@@ -356,7 +357,7 @@ impl CriticBehavior {
             covered: &self.task.covered,
             target: self.proposal.get().map(|proposal| proposal.merged_with),
         };
-        let view = view(ports, (spec, node), &author.spec.input, ground).await?;
+        let view = view(ports, spec, node, &author.spec.input, ground).await?;
         let composer = composer_of(&ports.natives, &author.spec);
         let composer = composer.ok_or_else(|| missing(author, author.spec.compose.as_deref()))?;
         let begun = on_sources(ports, move |sources| composer.begin(&view, sources)).await??;
@@ -364,7 +365,7 @@ impl CriticBehavior {
             task: BeginTask {
                 id: self.task.past.task_id.to_string(),
                 round: self.task.round,
-                ..begin_task((spec, node), author)
+                ..begin_task(spec, node, author)
             },
             input: input(&begun.material()),
             work: Some(work.body.bytes())
@@ -411,7 +412,8 @@ impl CriticBehavior {
 /// A version that the blackboard shows, by its artifact and number.
 async fn posted(
     ports: &AgentPorts,
-    (artifact_id, number): (ArtifactId, u32),
+    artifact_id: ArtifactId,
+    number: u32,
 ) -> Result<Arc<ArtifactVersion>, AgentFailure> {
     let history = ports.blackboard.history(artifact_id).await;
     let history = history.map_err(|error| AgentFailure::defect(error.to_string()))?;

@@ -262,7 +262,7 @@ impl Behavior for WorkerBehavior {
                 return Ok(Prepared::Done(self.deliver(ports, posted).await));
             }
             if let Run::Native(name) = &role.spec.run {
-                return self.work_natively(ports, (&role, name), (view, newest)).await;
+                return self.work_natively(ports, &role, name, view, newest).await;
             }
             let composer = composer_of(&ports.natives, &role.spec);
             let composer = composer.ok_or_else(|| missing(&role, role.spec.compose.as_deref()))?;
@@ -305,7 +305,7 @@ impl Behavior for WorkerBehavior {
                 None => Vec::new(),
             };
             let spec = &self.task.spec;
-            let order = WorkOrder::new(spec, (&ports.roles, &role), material)
+            let order = WorkOrder::new(spec, &ports.roles, &role, material)
                 .for_worker(spec, &node, &ports.tools)
                 .called_wrong(&self.task.objections)
                 .called_wrong(self.task.past.untold())
@@ -317,7 +317,7 @@ impl Behavior for WorkerBehavior {
                 .degraded(self.task.level);
             let prompts = order.prompts()?;
             gather(prompts.tools().to_vec());
-            let replay = replay((self, ports), &self.task.past, prompts).await?;
+            let replay = replay(self, ports, &self.task.past, prompts).await?;
             Ok(Prepared::Ask { replay })
         })
     }
@@ -348,8 +348,14 @@ impl Behavior for WorkerBehavior {
             let made = self.body_of(ports, gathered, answer).await;
             let model = self.task.spec.model.to_string();
             event_of(made, &ports.roles, |body| {
-                let from = (&*gathered.role, gathered.newest.as_deref());
-                self.posted(from, answer.step_id, (body, model), lessons)
+                self.posted(
+                    &gathered.role,
+                    gathered.newest.as_deref(),
+                    answer.step_id,
+                    body,
+                    model,
+                    lessons,
+                )
             })
         })
     }
@@ -367,8 +373,14 @@ impl Behavior for WorkerBehavior {
             };
             let made = self.body_of_work(ports, gathered, work).await;
             event_of(made, &ports.roles, |body| {
-                let from = (&*gathered.role, gathered.newest.as_deref());
-                self.posted(from, step_id, (body, A_PROGRAM.to_owned()), lessons)
+                self.posted(
+                    &gathered.role,
+                    gathered.newest.as_deref(),
+                    step_id,
+                    body,
+                    A_PROGRAM.to_owned(),
+                    lessons,
+                )
             })
         })
     }
@@ -450,7 +462,7 @@ impl WorkerBehavior {
         // No step makes it, so its version is named after a step that no task reaches.
         let step_id = StepId::derive(self.task.task_id, u32::MAX);
         let posted = event_of(Ok(body), &ports.roles, |body| {
-            self.posted((role, None), step_id, (body, A_PERSON.to_owned()), Vec::new())
+            self.posted(role, None, step_id, body, A_PERSON.to_owned(), Vec::new())
         });
         posted.ok()
     }
@@ -468,10 +480,10 @@ impl WorkerBehavior {
         material: &Material,
     ) -> Result<Option<Prepared>, AgentFailure> {
         Ok(Some(match &role.spec.run {
-            Run::Program(program) => program::start(ports, (self, role), (program, material)).await?,
-            Run::Tool(tool) => call::start(ports, (self, role), (tool, material)).await?,
+            Run::Program(program) => program::start(ports, self, role, program, material).await?,
+            Run::Tool(tool) => call::start(ports, self, role, tool, material).await?,
             Run::Worker(worker) => {
-                program::hand_to_worker(ports, (self, role), (worker.seconds_max, material)).await?
+                program::hand_to_worker(ports, self, role, worker.seconds_max, material).await?
             }
             Run::Model | Run::Native(_) => return Ok(None),
         }))
@@ -504,7 +516,8 @@ impl WorkerBehavior {
         let task = &self.task;
         view(
             ports,
-            (&task.spec, &task.node),
+            &task.spec,
+            &task.node,
             &role.spec.input,
             TaskInputs {
                 item: task.item.clone(),
@@ -520,8 +533,10 @@ impl WorkerBehavior {
     async fn work_natively(
         &self,
         ports: &AgentPorts,
-        (role, name): (&Arc<ReadyRole>, &str),
-        (view, newest): (TaskView, Option<Arc<ArtifactVersion>>),
+        role: &Arc<ReadyRole>,
+        name: &str,
+        view: TaskView,
+        newest: Option<Arc<ArtifactVersion>>,
     ) -> Result<Prepared, AgentFailure> {
         let native = ports.natives.role_named(name).cloned();
         let native = native.ok_or_else(|| missing(role, Some(name)))?;
@@ -530,8 +545,14 @@ impl WorkerBehavior {
         let round = u32::try_from(self.task.past.rejected.len()).unwrap_or(u32::MAX);
         let step_id = StepId::derive(self.task.task_id, round);
         let news = event_of(made, &ports.roles, |body| {
-            let from = (&**role, newest.as_deref());
-            self.posted(from, step_id, (body, NO_MODEL.to_owned()), Vec::new())
+            self.posted(
+                role,
+                newest.as_deref(),
+                step_id,
+                body,
+                NO_MODEL.to_owned(),
+                Vec::new(),
+            )
         });
         match news {
             Ok(news) => Ok(Prepared::Done(self.deliver(ports, news).await)),
@@ -643,9 +664,11 @@ impl WorkerBehavior {
 
     fn posted(
         &self,
-        (role, newest): (&ReadyRole, Option<&ArtifactVersion>),
+        role: &ReadyRole,
+        newest: Option<&ArtifactVersion>,
         step_id: StepId,
-        (body, model): (Vec<u8>, String),
+        body: Vec<u8>,
+        model: String,
         lessons: Vec<Proposal>,
     ) -> AgentEvent {
         let body = Blob::new(body);
@@ -729,7 +752,8 @@ pub struct TaskInputs<'a> {
 /// A task as native parts see it, with what it builds on read back.
 pub async fn view(
     ports: &AgentPorts,
-    (spec, node): (&Arc<JobSpec>, &Arc<PlanNode>),
+    spec: &Arc<JobSpec>,
+    node: &Arc<PlanNode>,
     input: &RoleInput,
     given: TaskInputs<'_>,
 ) -> Result<TaskView, AgentFailure> {

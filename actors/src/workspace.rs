@@ -64,11 +64,9 @@ impl JobWorkspace {
     /// Returns the original files.
     pub async fn base(&self) -> Result<Arc<dyn Workspace>, AgentFailure> {
         let opening = || async {
-            let (packs, toolbox, commands) = (
-                self.blobs(&self.packs).await?,
-                Arc::clone(&self.toolbox),
-                self.commands.clone(),
-            );
+            let packs = self.blobs(&self.packs).await?;
+            let toolbox = Arc::clone(&self.toolbox);
+            let commands = self.commands.clone();
             blocking(move || toolbox.workspace(&packs, commands)).await
         };
         self.opened.get_or_try_init(opening).await.cloned()
@@ -84,7 +82,8 @@ impl JobWorkspace {
         }
         changes.truncate(copy.merges as usize);
         changes.extend(&copy.edits);
-        let (base, changes) = (self.base().await?, self.blobs(&changes).await?);
+        let base = self.base().await?;
+        let changes = self.blobs(&changes).await?;
         blocking(move || base.branch(&changes)).await
     }
 
@@ -117,10 +116,8 @@ impl JobWorkspace {
         let mut others = self
             .blobs(merges.get(copy.merges as usize..).unwrap_or_default())
             .await?;
-        let (own, onto) = (
-            self.blobs(&copy.edits).await?,
-            u32::try_from(merges.len()).unwrap_or(u32::MAX),
-        );
+        let own = self.blobs(&copy.edits).await?;
+        let onto = u32::try_from(merges.len()).unwrap_or(u32::MAX);
         blocking(move || {
             let Rebased { changes, conflicts } = origin.rebase(&own, &others)?;
             others.extend(changes.clone());

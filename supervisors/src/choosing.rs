@@ -173,10 +173,8 @@ impl Chooser<'_> {
         let model = self.spec.usual_model(speakers.first().copied().flatten());
         let rounds = node.debate.as_ref().map_or(1, |debate| debate.rounds);
         let statements = f64::from(rounds) * speakers.len() as f64;
-        let (scope, names) = (
-            self.scope(Subject::Form, Some(node)),
-            forms.iter().map(|form| form.as_str().to_owned()).collect(),
-        );
+        let scope = self.scope(Subject::Form, Some(node));
+        let names = forms.iter().map(|form| form.as_str().to_owned()).collect();
         let candidates = self
             .records(scope.as_ref(), names)
             .await
@@ -197,7 +195,9 @@ impl Chooser<'_> {
                 }
             });
         let (taken, choice) = weigh(
-            (Subject::Form, Some(node), scope.clone()),
+            Subject::Form,
+            Some(node),
+            scope.clone(),
             &candidates.collect::<Vec<_>>(),
             "a debate starts with separate agents",
         );
@@ -248,15 +248,15 @@ impl Chooser<'_> {
 
 /// Returns the position of the option to take, and the record of that choice.
 fn weigh(
-    (subject, node, scope): (Subject, Option<&PlanNode>, Option<ScopePath>),
+    subject: Subject,
+    node: Option<&PlanNode>,
+    scope: Option<ScopePath>,
     candidates: &[Candidate],
     at_first: &str,
 ) -> (usize, Choice) {
     let advice = advise(candidates, at_first);
-    let (taken, node) = (
-        candidates[advice.taken].name.clone(),
-        node.map(|node| node.id.clone()),
-    );
+    let taken = candidates[advice.taken].name.clone();
+    let node = node.map(|node| node.id.clone());
     (
         advice.taken,
         Choice {

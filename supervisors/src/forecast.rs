@@ -51,10 +51,10 @@ pub fn of(
         budget: spec.budget,
         choices: Vec::new(),
     };
-    let Some((plan, author)) = planner::plan_of(spec, roles, (listed.documents, None)) else {
+    let Some((plan, author)) = planner::plan_of(spec, roles, listed.documents, None) else {
         return Ok(forecast);
     };
-    let refused = planner::validate(&plan, spec, (roles, listed.documents));
+    let refused = planner::validate(&plan, spec, roles, listed.documents);
     if let Some(flaw) = refused.first() {
         return Err(UserError::new(
             &codes::SPEC_VALUE,

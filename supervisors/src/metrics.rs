@@ -331,11 +331,12 @@ pub fn tenant_known(tenant: &Arc<str>) {
 }
 
 /// The same for a role whose tasks may go through this many models.
-pub(crate) fn role_known(tenant: &TenantId, (name, tiers): (&str, usize)) {
+pub(crate) fn role_known(tenant: &TenantId, name: &str, tiers: usize) {
     let role = labels::ROLES.of_tenant(tenant, name);
     for tier in (1..=tiers).map(|tier| tier.to_string()) {
         for outcome in [TierOutcome::Accepted, TierOutcome::Refused, TierOutcome::Open] {
-            let (role, tier) = (Arc::clone(&role), tier.clone());
+            let role = Arc::clone(&role);
+            let tier = tier.clone();
             counter!(TIER_RUNS, "role" => role, "tier" => tier, "outcome" => outcome.as_str()).increment(0);
         }
     }
@@ -358,8 +359,9 @@ pub(crate) fn recall_timed_out(agent: &'static str) {
     counter!(RECALL_TIMEOUTS, "agent" => agent).increment(1);
 }
 
-pub(crate) fn tier_ended(tenant: &TenantId, (role, tier): (&str, usize), outcome: TierOutcome) {
-    let (role, tier) = (labels::ROLES.of_tenant(tenant, role), tier.to_string());
+pub(crate) fn tier_ended(tenant: &TenantId, role: &str, tier: usize, outcome: TierOutcome) {
+    let role = labels::ROLES.of_tenant(tenant, role);
+    let tier = tier.to_string();
     counter!(TIER_RUNS, "role" => role, "tier" => tier, "outcome" => outcome.as_str()).increment(1);
 }
 

@@ -305,7 +305,8 @@ impl Node {
         provenance: Provenance,
         start: JobStart,
     ) -> Result<Option<JobRun>, UserError> {
-        let (bundles, is_fork) = (&self.services.ports.bundles, provenance.fork.is_some());
+        let bundles = &self.services.ports.bundles;
+        let is_fork = provenance.fork.is_some();
         if !is_fork {
             rows::forget_table(&mut spec);
         }
@@ -423,12 +424,12 @@ impl Node {
             wait_gone(&run.job_progress).await?;
         }
         let arguments = &self.arguments;
-        let whom = (job_id, arguments.node_id);
         Box::pin(parked::cancel(
             &*arguments.store,
             &self.knowledge,
             &*arguments.clock,
-            whom,
+            job_id,
+            arguments.node_id,
             self.services.child_host.get(),
         ))
         .await
@@ -438,12 +439,13 @@ impl Node {
     /// the process.
     pub async fn set_aside(&self, job_id: JobId, why: String) -> Result<(), UserError> {
         let arguments = &self.arguments;
-        let whom = (job_id, arguments.node_id);
         parked::pause(
             &*arguments.store,
             &*arguments.clock,
-            whom,
-            (ReasonCode::Poison, why),
+            job_id,
+            arguments.node_id,
+            ReasonCode::Poison,
+            why,
         )
         .await
     }
@@ -456,9 +458,15 @@ impl Node {
     /// Pauses a job without a lead as interrupted.
     pub async fn interrupt(&self, job_id: JobId, detail: &str) -> Result<(), UserError> {
         let arguments = &self.arguments;
-        let whom = (job_id, arguments.node_id);
-        let why = (ReasonCode::Interrupted, detail.to_owned());
-        parked::pause(&*arguments.store, &*arguments.clock, whom, why).await
+        parked::pause(
+            &*arguments.store,
+            &*arguments.clock,
+            job_id,
+            arguments.node_id,
+            ReasonCode::Interrupted,
+            detail.to_owned(),
+        )
+        .await
     }
 
     /// Watches a job that runs on this node, from a frame on.
@@ -645,10 +653,8 @@ impl Node {
                 }
             },
         );
-        let (spec, start) = (
-            ChildSpec::supervisor(name.clone()),
-            ChildStart::supervisor(arguments),
-        );
+        let spec = ChildSpec::supervisor(name.clone());
+        let start = ChildStart::supervisor(arguments);
         match self.tenants.start_child(spec, start, COMMAND_TIME_MAX).await {
             // Another job of the same tenant was faster.
             Ok(()) | Err(SupervisorError::Command(CommandError::AlreadyStarted)) => {}
@@ -664,7 +670,8 @@ impl Node {
         if spec.inputs.is_empty() {
             return Ok(Arc::new(NoSources));
         }
-        let (open, spec) = (Arc::clone(&self.arguments.open_sources), Arc::clone(spec));
+        let open = Arc::clone(&self.arguments.open_sources);
+        let spec = Arc::clone(spec);
         let opening = tokio::task::spawn_blocking(move || {
             let sources = open(&spec)?;
             if listing == Listing::Demanded && spec.workspace.is_none() {
@@ -745,7 +752,9 @@ fn lead_services(
 
 fn start_executor(handle: ExecutorHandle, arguments: ExecutorArguments, vitals: Vitals) -> ChildStart {
     ChildStart::new(move |ctx| {
-        let (handle, arguments, vitals) = (handle.clone(), arguments.clone(), vitals.clone());
+        let handle = handle.clone();
+        let arguments = arguments.clone();
+        let vitals = vitals.clone();
         async move {
             let (cell, task) = handle.spawn_linked(arguments, ctx.supervisor).await?;
             vitals.started(cell.clone());
@@ -778,7 +787,9 @@ fn start_knowledge(
     let restarts = vitals.listener("knowledge");
     let vitals = vitals.clone();
     let start = ChildStart::new(move |ctx| {
-        let (handle, arguments, vitals) = (handle.clone(), arguments.clone(), vitals.clone());
+        let handle = handle.clone();
+        let arguments = arguments.clone();
+        let vitals = vitals.clone();
         async move {
             let (cell, task) = handle.spawn_linked(arguments, ctx.supervisor).await?;
             vitals.started(cell.clone());

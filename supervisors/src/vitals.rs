@@ -61,7 +61,8 @@ impl Vitals {
         &self,
         depth: usize,
         kind: ActorKind,
-        (owner, name): (&str, &str),
+        owner: &str,
+        name: &str,
         mailbox: usize,
     ) -> ActorRow {
         let record = self.record();

@@ -239,7 +239,7 @@ impl JobWatch {
                 self.keep_pace().await;
                 let pages = self.pages.get_or_insert_with(|| self.common.join());
                 pages.turn().await;
-                self.read = pages.read(&*self.store, (self.job_id, self.next_seq)).await?;
+                self.read = pages.read(&*self.store, self.job_id, self.next_seq).await?;
                 if self.read.is_empty() {
                     // It has ended, and was removed before this watcher came to its end.
                     return Err(StoreError::NoJob { job_id: self.job_id });

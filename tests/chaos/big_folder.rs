@@ -86,7 +86,8 @@ fn tree(place: &Workplace) {
             text,
         );
     }
-    let (mut log, bytes) = (String::new(), extent(1_000_000, 20_000_000));
+    let mut log = String::new();
+    let bytes = extent(1_000_000, 20_000_000);
     while log.len() < bytes {
         log.push_str(&author.paragraph());
         log.push_str("\n\n");

@@ -44,7 +44,8 @@ impl Drop for StopOnDrop<'_> {
 
 /// Returns the rows of all jobs, by id.
 fn jobs(node: &Served) -> BTreeMap<String, Value> {
-    let (mut jobs, mut query) = (BTreeMap::new(), Some(String::new()));
+    let mut jobs = BTreeMap::new();
+    let mut query = Some(String::new());
     while let Some(before) = query {
         // On a busy machine a node may be late with a renewal.
         let reply = wait_for("a node with a lease", || {
@@ -87,7 +88,8 @@ fn resolve_doubts(node: &Served, servers: &Servers) -> usize {
 
 /// Acts as the operator until every job has succeeded or is `excused`. Returns the number of calls that were in doubt.
 fn finish(node: &Served, servers: &Servers, excused: impl Fn(&Value) -> bool) -> usize {
-    let (mut doubts, mut open) = (0, Vec::new());
+    let mut doubts = 0;
+    let mut open = Vec::new();
     let finished = wait_up_to(WAIT_MAX, || {
         doubts += resolve_doubts(node, servers);
         let rows = jobs(node).into_values();
@@ -150,7 +152,8 @@ fn check_job(node: &Served, servers: &Servers, number: u64, row: &Value) -> Hist
     );
     let records = servers.records();
     // A model call is repeated only if the journal has charged the first one as lost.
-    let (sent, lost) = (records.model_calls(number), history.count("step_lost") as u64);
+    let sent = records.model_calls(number);
+    let lost = history.count("step_lost") as u64;
     assert!(
         (MODEL_CALLS..=MODEL_CALLS + lost).contains(&sent),
         "{id} sent {sent} model calls and lost {lost}: {history:?}"

@@ -64,7 +64,8 @@ pub(crate) static UNDISTURBED: LazyLock<Undisturbed> = LazyLock::new(|| undistur
 static UNDISTURBED_LOOP: LazyLock<Undisturbed> = LazyLock::new(|| undisturbed(Colony::looping));
 
 fn undisturbed(colony: impl Fn() -> Colony) -> Undisturbed {
-    let (first, second) = (run_undisturbed(&colony()), run_undisturbed(&colony()));
+    let first = run_undisturbed(&colony());
+    let second = run_undisturbed(&colony());
     assert_eq!(first.brief, second.brief, "the same job ends with the same bytes");
     // Other tests run beside this one; the faster run says more about how long a job takes.
     if first.elapsed < second.elapsed {
@@ -165,7 +166,8 @@ impl Colony {
             let path = self.place.path(OUT).join(name);
             path.exists().then_some(path)
         };
-        let (json, markdown) = (file("brief.json")?, file("brief.md")?);
+        let json = file("brief.json")?;
+        let markdown = file("brief.md")?;
         Some(Brief {
             json: self.place.read(json),
             markdown: self.place.read(markdown),
@@ -210,7 +212,8 @@ impl Colony {
     pub(crate) fn check_undisturbed(&self) {
         let history = self.history();
         history.check_ended();
-        let (settled, expected) = (history.settled(), self.expected().spent);
+        let settled = history.settled();
+        let expected = self.expected().spent;
         assert_eq!(
             (
                 settled.steps,

@@ -186,7 +186,8 @@ impl Node {
 impl Fleet {
     /// Five daemons that know each other.
     fn start(dice: &mut fastrand::Rng) -> Self {
-        let (one, other) = (dice.u8(1..), dice.u8(..));
+        let one = dice.u8(1..);
+        let other = dice.u8(..);
         let listen = |number: u8| SocketAddr::from((Ipv4Addr::new(127, one, other, number), PORT));
         let listens: Vec<SocketAddr> = (1..).take(NODES).map(listen).collect();
         let network = Network::start(listens.clone());
@@ -214,7 +215,8 @@ impl Fleet {
         fleet.launch(0);
         for place in 1..NODES {
             let printed = fleet.nodes[0].place.run(words("node join-token")).ok();
-            let (keeper, token) = (fleet.network.addresses[0], printed.trim());
+            let keeper = fleet.network.addresses[0];
+            let token = printed.trim();
             let join = format!("node join {keeper} {token} --name n{place} {configured}");
             fleet.nodes[place].place.run(words(&join)).ok();
             fleet.launch(place);
@@ -282,10 +284,8 @@ impl Fleet {
     /// Begins a fault of the node at this place.
     fn begin(&mut self, fault: Fault, place: usize) {
         let others = || (0..NODES).filter(move |other| *other != place);
-        let (to, from) = (
-            others().map(|other| (other, place)),
-            others().map(|other| (place, other)),
-        );
+        let to = others().map(|other| (other, place));
+        let from = others().map(|other| (place, other));
         match fault {
             Fault::Killed => {
                 let running = self.nodes[place].running.take();
@@ -344,7 +344,8 @@ impl Fleet {
             );
         }
         if fault.is_noticed() {
-            let (other, name) = (&self.nodes[(place + 1) % NODES], format!("n{place}"));
+            let other = &self.nodes[(place + 1) % NODES];
+            let name = format!("n{place}");
             wait_for("the others to lose the node", || {
                 (!other.is_up(&name)).then_some(())
             });
@@ -360,7 +361,7 @@ impl Fleet {
         wait_up_to(lasts.saturating_sub(clock.mono()), || None::<()>);
         let clock = self.end(fault, place);
         let healed = self.wait_for_same(&clock);
-        self.check_jobs((fault, place));
+        self.check_jobs(fault, place);
         self.wait_for_same(&SystemClock::new());
         if let Some(watched) = &mut self.watched {
             watched.mended();
@@ -386,7 +387,8 @@ impl Fleet {
             for ((place, node), export) in self.nodes.iter().enumerate().zip(export_all()) {
                 let known = signals_in(&export);
                 let missing: Vec<&SignalId> = self.acknowledged.difference(&known).collect();
-                let (listed, log) = (node.json("node list --json"), node.running().stderr());
+                let listed = node.json("node list --json");
+                let log = node.running().stderr();
                 eprintln!("n{place} lacks {missing:?} and sees {listed}; it says: {log}");
             }
             panic!("the nodes do not know the same after {soon:?}");
@@ -395,7 +397,7 @@ impl Fleet {
     }
 
     /// Waits until every job has ended well, and looks at what the newest of each daemon has been through.
-    fn check_jobs(&self, (fault, hit): (Fault, usize)) {
+    fn check_jobs(&self, fault: Fault, hit: usize) {
         for (place, node) in self.nodes.iter().enumerate() {
             let newest = wait_for("the end of every job", || {
                 let jobs = jobs_of(node);

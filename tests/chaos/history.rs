@@ -110,7 +110,8 @@ impl History {
         );
         let books = self.books();
         assert!(books.reserved.is_empty(), "reservations are left over: {books:?}");
-        let (started, ended) = (self.started(), self.ended());
+        let started = self.started();
+        let ended = self.ended();
         assert_eq!(
             started.keys().collect::<Vec<_>>(),
             ended.keys().collect::<Vec<_>>()

@@ -73,7 +73,8 @@ fn kill_nine_at_any_moment() {
         jobs += 1;
         jobs_hit += usize::from(killer.hits.effective() > before);
     }
-    let (effective, all) = (killer.hits.effective(), killer.hits.all());
+    let effective = killer.hits.effective();
+    let all = killer.hits.all();
     eprintln!(
         "{effective} of {all} kills hit {jobs_hit} of {jobs} jobs under way: {:?}",
         killer.hits

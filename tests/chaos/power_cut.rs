@@ -36,7 +36,8 @@ struct Disk {
 impl Disk {
     /// Makes an empty one; `None` where this machine does not allow it.
     fn make(colony: &Colony) -> Option<Self> {
-        let (image, mount) = (colony.place.path("disk.img"), colony.place.path(MOUNT));
+        let image = colony.place.path("disk.img");
+        let mount = colony.place.path(MOUNT);
         let file = fs::File::create(&image).expect("a file can be made");
         file.set_len(DISK_BYTES).expect("a file can be sparse");
         fs::create_dir_all(&mount).expect("a folder can be made");
@@ -100,7 +101,8 @@ fn a_cut_takes_what_was_not_synced() {
 fn what_was_shown_outlives_a_power_cut() {
     let wanted = endurance(CUTS);
     let mut dice = dice("what_was_shown_outlives_a_power_cut");
-    let (mut hit, mut shown) = (0, 0);
+    let mut hit = 0;
+    let mut shown = 0;
     for job in 0.. {
         if hit == wanted {
             break;

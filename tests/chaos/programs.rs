@@ -81,7 +81,8 @@ fn history(place: &Workplace) -> History {
 /// One job from its beginning to its end; answers how many kills have hit something.
 fn disturb(dice: &mut fastrand::Rng) -> usize {
     let place = house();
-    let (mut running, mut hits) = (go_on(&place), 0);
+    let mut running = go_on(&place);
+    let mut hits = 0;
     for _ in 0..dice.usize(1..=KILLS_MAX) {
         let moment = MOMENT_MAX.mul_f64(dice.f64());
         if wait_up_to(moment, || running.has_ended().then_some(())).is_some() {
@@ -127,7 +128,8 @@ fn disturb(dice: &mut fastrand::Rng) -> usize {
 fn programs_are_killed_at_any_moment() {
     let mut dice = dice("programs_are_killed_at_any_moment");
     let jobs = endurance(JOBS);
-    let (mut hits, mut ended) = (0, 0);
+    let mut hits = 0;
+    let mut ended = 0;
     // Some jobs are over before the first kill.
     while ended < jobs || (hits * 2 < jobs && ended < 5 * jobs) {
         hits += disturb(&mut dice);

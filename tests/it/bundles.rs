@@ -27,7 +27,8 @@ mod tools;
 /// have found is in `docs/benchmarks.md`.
 fn gain(done: &str, pairs: &[(f64, f64)]) -> f64 {
     let mean = |share: fn(&(f64, f64)) -> f64| pairs.iter().map(share).sum::<f64>() / pairs.len() as f64;
-    let (with, without) = (mean(|pair| pair.0), mean(|pair| pair.1));
+    let with = mean(|pair| pair.0);
+    let without = mean(|pair| pair.1);
     let count = pairs.len();
     eprintln!("{done} in {count} pairs: {with:.2} with lessons, {without:.2} without");
     with - without
@@ -92,7 +93,8 @@ fn renamed_brief(place: &Workplace) -> PathBuf {
     ];
     for (path, text) in anthill_brief::files() {
         let text = String::from_utf8(text).expect("text");
-        let (mut path, mut text) = (path, text);
+        let mut path = path;
+        let mut text = text;
         for (name, other) in names {
             path = path.replace(&format!("roles/{name}"), &format!("roles/{other}"));
             for form in ["name: X\n", "role = \"X\"", "{opinion: X}"] {

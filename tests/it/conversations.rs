@@ -170,7 +170,7 @@ impl Rig {
 
     /// Returns the data of a stream's events.
     fn follow(&self, path: &str, key: &str, seen: Option<u64>) -> impl Iterator<Item = Value> + use<> {
-        let lines = BufReader::new(self.daemon.follow((path, key), seen))
+        let lines = BufReader::new(self.daemon.follow(path, key, seen))
             .lines()
             .map_while(Result::ok);
         lines

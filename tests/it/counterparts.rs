@@ -66,7 +66,8 @@ impl<'a> Way<'a> {
     /// A folder with a configuration that knows the way as the provider `peer`; `more` are further lines of it.
     fn place(&self, more: &str) -> Workplace {
         let place = workplace().with_variable("PEER_KEY", self.key);
-        let (kind, url) = (self.kind, self.url);
+        let kind = self.kind;
+        let url = self.url;
         let provider = "[models.providers.peer]\nkey_env = \"PEER_KEY\"\nretry_wait_first = \"10ms\"\n";
         place.write(
             "anthill.toml",

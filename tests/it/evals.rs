@@ -27,7 +27,8 @@ fn the_example_passes_under_all_that_can_happen_to_it() {
     finished.ok();
     let runs = finished.json_lines();
     assert_eq!(runs.len(), 7, "{runs:?}");
-    let (first, attempts) = (&runs[0], runs[0]["attempts"].as_u64());
+    let first = &runs[0];
+    let attempts = runs[0]["attempts"].as_u64();
     assert_eq!(
         (&first["trouble"], &first["passed"]),
         (&Value::Null, &Value::Bool(true))

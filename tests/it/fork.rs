@@ -31,7 +31,8 @@ impl Purchase {
 
     fn prepared() -> Self {
         let amount = Arc::new(AtomicU64::new(5));
-        let (paid, gate) = (Arc::clone(&amount), Gate::default());
+        let paid = Arc::clone(&amount);
+        let gate = Gate::default();
         let held = gate.clone();
         let team = Team::new(move |call| {
             if call.body()["model"] == "slow" && call.tool_outcomes().len() == 1 {
@@ -234,7 +235,8 @@ fn a_killed_fork_resumes_as_a_fork() {
 #[test]
 fn a_write_that_an_approver_edited_answers_both_its_arguments() {
     let purchase = Purchase::prepared();
-    let (team, place) = (&purchase.team, &purchase.team.place);
+    let team = &purchase.team;
+    let place = &purchase.team.place;
     place.write(
         "policy.toml",
         "[[rules]]\nname = \"large\"\ntools = [\"pay\"]\nwhen = \"args.amount > 3\"\ndecision = \"ask\"\n",

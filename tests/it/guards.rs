@@ -132,7 +132,8 @@ impl Teacher {
 /// What two nodes have learned of a guard, in a file, and the guard's id.
 fn proven(place: &Workplace) -> String {
     let now = SystemClock::new().now().0;
-    let (mut one, mut other) = (Teacher::new(11, now), Teacher::new(12, now));
+    let mut one = Teacher::new(11, now);
+    let mut other = Teacher::new(12, now);
     let signal = one.contribute();
     for number in 0..120 {
         other.base.import(one.base.facts(), now);

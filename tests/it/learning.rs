@@ -159,7 +159,8 @@ fn what_was_learned_is_told_with_its_reasons() {
 
 #[test]
 fn knowledge_travels_in_a_file_and_a_newcomer_starts_with_it() {
-    let (old, new) = (workplace(), workplace());
+    let old = workplace();
+    let new = workplace();
     for name in ["first", "second"] {
         run(&old, name);
     }

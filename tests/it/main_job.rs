@@ -100,7 +100,8 @@ fn work_that_was_taken_over_is_listed_with_the_job_that_has_done_it() {
         let rows = place.run(["artifact", "list", job, "--json"]).json();
         rows["artifacts"].as_array().expect("a list").clone()
     };
-    let (made, taken) = (listed(&first), listed(&second));
+    let made = listed(&first);
+    let taken = listed(&second);
     let versions = |rows: &[Value]| {
         let bodies = rows.iter().map(|row| row["version"]["body"].to_string());
         bodies.collect::<BTreeSet<String>>()
@@ -126,8 +127,10 @@ fn a_transcript_says_what_was_asked_for_a_task() {
         .iter()
         .find(|task| task["node"] == "read")
         .expect("a reader");
-    let (id, path) = (reader["task_id"].as_str(), reader["label"].as_str());
-    let (id, path) = (id.expect("an id"), path.expect("a path"));
+    let id = reader["task_id"].as_str();
+    let path = reader["label"].as_str();
+    let id = id.expect("an id");
+    let path = path.expect("a path");
     let text = place.run(["job", "transcript", &job, path]).ok();
     for part in ["[system]", "[user]", "[response]", path] {
         assert!(text.contains(part), "`{part}` is missing: {text}");
@@ -219,7 +222,8 @@ fn a_used_up_budget_ends_in_a_partial_result_and_a_top_up_goes_on() {
 fn resume_writes_a_result_that_could_not_be_written() {
     let place = colony();
     place.run(["run", "job.toml", "--quiet"]).ok();
-    let (json, markdown) = ("anthill-out/colony/brief.json", "anthill-out/colony/brief.md");
+    let json = "anthill-out/colony/brief.json";
+    let markdown = "anthill-out/colony/brief.md";
     let brief = (place.read(json), place.read(markdown));
     for file in [json, markdown] {
         std::fs::remove_file(place.path(file)).expect("it is there");

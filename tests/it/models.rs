@@ -36,7 +36,8 @@ struct Rig {
 impl Rig {
     /// Starts the server, and writes the configuration, the bundle and the job.
     fn new(protocol: Protocol, answer: impl Fn(&Call) -> Response + Send + Sync + 'static) -> Self {
-        let (server, place) = (ModelServer::start(answer), word_job());
+        let server = ModelServer::start(answer);
+        let place = word_job();
         server.configure(&place, protocol, "");
         Self { server, place }
     }

@@ -87,7 +87,8 @@ fn version(job: &Value) -> &str {
 
 /// Follows a guide, with its daemon in the background, and returns the output.
 fn follow(page: &str) -> String {
-    let (place, script): (Workplace, _) = (crate::bundles::programs::workplace(), commands(page));
+    let place: Workplace = crate::bundles::programs::workplace();
+    let script = commands(page);
     let serve = "anthill serve --config daemon.toml\n";
     let (before, after) = script.split_once(serve).expect("the guide starts a daemon");
     let free = r#"printf '[telemetry]\nmetrics_addr = ":0"\n[serve]\nlisten = ":0"\n' >> daemon.toml"#;

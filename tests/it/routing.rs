@@ -57,7 +57,8 @@ impl Document {
     }
 
     fn text(&self) -> String {
-        let (title, cause) = (self.title(), self.cause());
+        let title = self.title();
+        let cause = self.cause();
         let rest = "Nobody was hurt and the shift went on as planned.";
         if self.is_markdown {
             format!("# {title}\n\n{cause}.\n\n{rest}\n")
@@ -120,7 +121,8 @@ fn write_job(place: &Workplace, name: &str, documents: &[Document]) {
     );
     for document in documents {
         place.write(format!("{name}/{}", document.name()), document.text());
-        let (path, cause) = (document.name(), document.cause());
+        let path = document.name();
+        let cause = document.cause();
         let known = format!("[[review.answers]]\ndocument = \"{path}\"\nquotes = [\"{cause}\"]\n");
         job.push_str(&known);
     }
@@ -130,7 +132,8 @@ fn write_job(place: &Workplace, name: &str, documents: &[Document]) {
 fn prepared(latency: &str) -> Workplace {
     let place = workplace();
     place.write("anthill.toml", CONFIG);
-    let (first, second) = (documents(0), documents(DOCUMENTS));
+    let first = documents(0);
+    let second = documents(DOCUMENTS);
     write_job(&place, "first", &first);
     write_job(&place, "second", &second);
     let all: Vec<Document> = first.into_iter().chain(second).collect();
@@ -231,7 +234,8 @@ fn models_are_told(place: &Workplace) {
         .iter()
         .map(|row| (row["model"].as_str().expect("a name"), row))
         .collect();
-    let (small, large) = (models["scripted/small"], models["scripted/large"]);
+    let small = models["scripted/small"];
+    let large = models["scripted/large"];
     let mean = |row: &Value| row["success"]["mean"].as_f64().expect("a mean");
     assert!(mean(small) < mean(large), "{told}");
     assert!(large["share"].as_f64() > Some(0.5), "{told}");
@@ -418,7 +422,8 @@ fn where_checks_refuse_the_small_model_the_large_one_takes_over_afresh() {
     let readers: Vec<&Value> = tasks.filter(|task| task["node"] == "read").collect();
     assert_eq!(readers.len(), 2);
     // A thousand tokens in and a hundred out, twice: at these prices, and at a hundred times as much.
-    let (small, large) = (14, 1_400);
+    let small = 14;
+    let large = 1_400;
     for task in readers {
         let tiers = task["tiers"].as_array().expect("a list").iter();
         let told = tiers.map(|tier| {

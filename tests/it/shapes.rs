@@ -34,7 +34,8 @@ pub(crate) struct Team {
 
 impl Team {
     pub(crate) fn new(answer: impl Fn(&Call) -> Response + Send + Sync + 'static) -> Self {
-        let (model, place) = (ModelServer::start(answer), crate::bundles::programs::workplace());
+        let model = ModelServer::start(answer);
+        let place = crate::bundles::programs::workplace();
         model.configure(&place, Protocol::Openai, "");
         place.write("bundle.toml", "name = \"team\"\n");
         Self { model, place }
@@ -167,7 +168,8 @@ fn in_turn(answers: &'static [&str]) -> impl Fn(&Call) -> Response + Send + Sync
 }
 
 fn ask(call: &Call, name: &str, args: &Value) -> Response {
-    let (id, args) = (&format!("call_{}", call.number()), &args.to_string());
+    let id = &format!("call_{}", call.number());
+    let args = &args.to_string();
     call.asks(&[ToolAsk { id, name, args }])
 }
 

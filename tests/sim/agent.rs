@@ -106,7 +106,7 @@ pub(crate) fn draw_reply(kind: AgentKind, manners: &Manners, dice: &mut Dice) ->
 }
 
 /// What a call brings.
-pub(crate) fn draw_output(call: &ToolCall, (ok, nonce): (bool, u64), dice: &mut Dice) -> ToolOutput {
+pub(crate) fn draw_output(call: &ToolCall, ok: bool, nonce: u64, dice: &mut Dice) -> ToolOutput {
     let output = ToolOutput {
         ok,
         ..ToolOutput::failure(nonce.to_string())
@@ -162,7 +162,8 @@ pub(crate) struct Answer {
 impl Answer {
     /// The answer that the loop concludes with.
     pub(crate) fn of(answer: &step_loop::Answer) -> Self {
-        let (step_id, said) = (answer.step_id, Said::of(&answer.text));
+        let step_id = answer.step_id;
+        let said = Said::of(&answer.text);
         Self {
             step_id,
             body: Blob::new(format!("answer {} of {step_id}", said.nonce).into_bytes()),
@@ -347,7 +348,8 @@ impl Agent {
     pub(crate) fn reply_of(
         &self,
         mut reply: ModelReply,
-        (manners, may_circle): (&Manners, bool),
+        manners: &Manners,
+        may_circle: bool,
         dice: &mut Dice,
     ) -> ModelReply {
         let Some(Action::Ask(request)) = &self.under_way else {

@@ -77,7 +77,7 @@ impl Attempts {
                 self.end(of, fold)
             }
             JobEvent::TaskEscalated { task_id, escalation } => {
-                self.hand_on(*task_id, escalation, (fold, epoch))
+                self.hand_on(*task_id, escalation, fold, epoch)
             }
             JobEvent::StepRecorded { task_id, step } => {
                 self.note_step(step);
@@ -165,7 +165,8 @@ impl Attempts {
         &mut self,
         task_id: TaskId,
         escalation: &Escalation,
-        (fold, epoch): (&JobState, u64),
+        fold: &JobState,
+        epoch: u64,
     ) -> Result<(), Breach> {
         let (Some(task), Some(spec)) = (fold.tasks.get(&task_id), &fold.spec) else {
             return Err(Breach::new(LADDER, format!("{task_id} is handed on unknown")));

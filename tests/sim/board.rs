@@ -86,7 +86,8 @@ impl Sim {
         let Some(agent) = self.agents.get(&no) else {
             return Ok(());
         };
-        let (lead, task_id) = (agent.lead, agent.key.task_id);
+        let lead = agent.lead;
+        let task_id = agent.key.task_id;
         let answer = agent.answer.clone().expect("a worker concludes with an answer");
         if self.strikes(Site::Post, When::Before) {
             self.crash_agent(no);

@@ -156,7 +156,8 @@ fn finds_a_recall_past_the_cut() {
 /// In how many of some seeds two jobs with equal content draw for one task by different seeds, and of how many tasks
 /// of both that can be said.
 fn unequal_draws(lead: LeadBugs, seeds: u64) -> (usize, usize) {
-    let (mut unequal, mut compared) = (0, 0);
+    let mut unequal = 0;
+    let mut compared = 0;
     for seed in 0..seeds {
         let of = |job| {
             let setup = Setup {

@@ -98,7 +98,7 @@ impl Books {
                 task_id,
                 step_id,
                 cost,
-            } => self.lose((*task_id, *step_id), *cost)?,
+            } => self.lose(*task_id, *step_id, *cost)?,
             JobEvent::StepRecorded { task_id, step } => self.settle(*task_id, step)?,
             JobEvent::BudgetExhausted { dimension, .. } => return self.is_used_up(None, *dimension, job),
             JobEvent::TaskFailed {
@@ -123,7 +123,7 @@ impl Books {
     }
 
     /// Nothing more will be heard of a step whose model was asked.
-    fn lose(&mut self, (task_id, step_id): (TaskId, StepId), cost: Amount) -> Result<(), Breach> {
+    fn lose(&mut self, task_id: TaskId, step_id: StepId, cost: Amount) -> Result<(), Breach> {
         ensure(self.open.remove(&step_id), INVARIANT, || {
             format!("{step_id} is lost and was never asked")
         })?;

@@ -55,7 +55,8 @@ impl Caller {
     /// The program of a task with these steps on record.
     pub(crate) fn new(
         work: &WorkerTask,
-        (steps, next_seq): (&[StepRecord], u32),
+        steps: &[StepRecord],
+        next_seq: u32,
         store: &SimStore,
     ) -> Result<Self, Breach> {
         let mut past = Record::default();
@@ -214,7 +215,8 @@ impl Sim {
     /// A call of a `tool` node whose outcome is on record is never made again, whatever has crashed. One that was under
     /// way may arrive twice, as the same step.
     pub(crate) fn is_open_call(&self, arrival: &Arrival) -> Result<(), Breach> {
-        let (job, task_id) = (&self.truth.fold, arrival.task_id);
+        let job = &self.truth.fold;
+        let task_id = arrival.task_id;
         let node = job.node_of(task_id).map(|(_, node)| node);
         let task = job.tasks.get(&task_id);
         let Some(task) = task.filter(|_| node.is_some_and(|node| node.kind == NodeKind::Tool)) else {

@@ -197,7 +197,8 @@ impl Truth {
     }
 
     fn take_frame(&mut self, frame: &Stored, store: &SimStore) -> Result<(), Breach> {
-        let (header, owner) = (&frame.header, self.owner);
+        let header = &frame.header;
+        let owner = self.owner;
         ensure(header.epoch == owner, "I7 fence", || {
             format!(
                 "frame {} of epoch {} was written under epoch {owner}",
@@ -258,7 +259,7 @@ impl Truth {
                 self.lead_epoch = *named;
             }
             JobEvent::TaskStarted { task_id, .. } => self.may_begin(*task_id)?,
-            JobEvent::BudgetReleased { task_id, step_id } => self.gives_back(epoch, (*task_id, *step_id))?,
+            JobEvent::BudgetReleased { task_id, step_id } => self.gives_back(epoch, *task_id, *step_id)?,
             JobEvent::StepRecorded { task_id, step } => self.on_step(*task_id, step, store)?,
             JobEvent::ArtifactPosted { task_id, version } => self.on_version(*task_id, version, store)?,
             JobEvent::ArtifactReviewed { task_id, .. } => self.is_open(*task_id)?,
@@ -321,7 +322,7 @@ impl Truth {
     }
 
     /// What is set aside for a model that was asked comes back only where its agent has said how that ended.
-    fn gives_back(&self, epoch: u64, (task_id, step_id): (TaskId, StepId)) -> Result<(), Breach> {
+    fn gives_back(&self, epoch: u64, task_id: TaskId, step_id: StepId) -> Result<(), Breach> {
         let is_known = !self.books.is_open(step_id) || self.attempts.has_failed(epoch, task_id);
         ensure(is_known, "I8 budget", || {
             format!("{step_id} gives back what its model may have cost")

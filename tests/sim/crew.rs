@@ -38,7 +38,8 @@ impl Sim {
         let Some(shell) = self.leads.get(&lead) else {
             return Ok(());
         };
-        let (key, job) = (plan.key, shell.lead.job());
+        let key = plan.key;
+        let job = shell.lead.job();
         let task = &job.tasks[&key.task_id];
         let past = past_of(&plan.task);
         let receipt_id = match key.kind {
@@ -70,7 +71,8 @@ impl Sim {
                 AgentTask::Plan(_) | AgentTask::Work(_) => None,
             },
         };
-        let (idles, asks) = (is_idle(job, key), asks(&plan.task));
+        let idles = is_idle(job, key);
+        let asks = asks(&plan.task);
         self.born += 1;
         let no = self.born;
         self.agents.insert(no, agent);
@@ -98,7 +100,7 @@ impl Sim {
         {
             let is_blind = self.setup.bugs.calls_again;
             let steps: &[StepRecord] = if is_blind { &[] } else { &past.steps };
-            let caller = Caller::new(work, (steps, plan.next_seq), &self.store)?;
+            let caller = Caller::new(work, steps, plan.next_seq, &self.store)?;
             return Ok((Mind::Call(Box::new(caller)), None));
         }
         let model = plan.spec.model.clone();
@@ -186,7 +188,8 @@ impl Sim {
 
     pub(crate) fn say(&mut self, no: AgentNo, news: AgentEvent) {
         let Some(agent) = self.agents.get(&no) else { return };
-        let (lead, from) = (agent.lead, agent.key);
+        let lead = agent.lead;
+        let from = agent.key;
         let delay_ms = self.dice.between(0, self.swarm.manners.net_ms_max);
         let input = Box::new(LeadInput::Report(AgentReport { from, news }));
         self.schedule
@@ -263,7 +266,7 @@ impl Sim {
                 }
                 self.say(no, AgentEvent::Asks(step_id));
             }
-            Action::Run(call, key) => self.call_tool(no, step_id, (&call, key)),
+            Action::Run(call, key) => self.call_tool(no, step_id, &call, key),
         }
     }
 
@@ -286,14 +289,15 @@ impl Sim {
         self.schedule.after(delay_ms, Event::Concluded { agent: no });
     }
 
-    fn call_tool(&mut self, no: AgentNo, step_id: StepId, (call, key): (&ToolCall, ToolCallId)) {
+    fn call_tool(&mut self, no: AgentNo, step_id: StepId, call: &ToolCall, key: ToolCallId) {
         let Some(agent) = self.agents.get(&no) else { return };
         let key = if self.setup.bugs.key_per_attempt {
             ToolCallId::derive(step_id, &format!("{}#{}", call.tool, agent.key.attempt), "")
         } else {
             key
         };
-        let (task_id, opening) = (agent.key.task_id, agent.opening);
+        let task_id = agent.key.task_id;
+        let opening = agent.opening;
         let delay_ms = self.net_ms();
         let event = if call.tool == POST_ARTIFACT {
             Event::ToolEnded {
@@ -341,7 +345,8 @@ impl Sim {
 
     /// A tool ends. What it has seen of the world differs from call to call.
     pub(crate) fn on_tool_ended(&mut self, no: AgentNo, step_id: StepId, ok: bool) -> Result<(), Breach> {
-        let (nonce, is_stormy) = (self.dice.any(), self.is_stormy());
+        let nonce = self.dice.any();
+        let is_stormy = self.is_stormy();
         let Some(agent) = self.agents.get(&no) else {
             return Ok(());
         };
@@ -352,7 +357,7 @@ impl Sim {
         let output = if may_be_lost && self.more.one_in(self.swarm.manners.lost_calls) {
             ToolOutput::unknown(nonce.to_string())
         } else {
-            draw_output(call, (ok, nonce), &mut self.more)
+            draw_output(call, ok, nonce, &mut self.more)
         };
         self.step_agent(no, LoopInput::ToolEnded(step_id, Arc::new(output)))
     }
@@ -381,7 +386,7 @@ impl Sim {
             self.fail(no, ReasonCode::AnswerRefused, false);
             return Ok(());
         }
-        let reply = agent.reply_of(reply, (manners, is_stormy), &mut self.more);
+        let reply = agent.reply_of(reply, manners, is_stormy, &mut self.more);
         self.step_agent(no, LoopInput::Replied(step_id, Arc::new(reply)))?;
         if self.strikes(Site::Model, When::After) {
             self.crash_agent(no);
@@ -444,7 +449,8 @@ impl Sim {
             return;
         };
         let (step, bodies) = agent.record_of(of, outcome, &mut self.dice);
-        let (step, next) = (Box::new(step), None);
+        let step = Box::new(step);
+        let next = None;
         self.say(
             no,
             AgentEvent::StepTaken {
@@ -460,7 +466,8 @@ impl Sim {
         let Some(agent) = self.agents.get(&no) else {
             return Ok(());
         };
-        let (taken, task_id) = (agent.taken, agent.key.task_id);
+        let taken = agent.taken;
+        let task_id = agent.key.task_id;
         if matches!(order, AgentCommand::Granted(_) | AgentCommand::GrantedLess(..)) {
             self.is_shown_what_is_on_record(agent)?;
         }
@@ -570,7 +577,8 @@ impl Sim {
         let document = &mut documents[chosen];
         let parts = self.dice.between(1, 3);
         document.digest = Digest::of(format!("{} {}", document.path, self.dice.any()).as_bytes());
-        (document.bytes, document.cuts) = (parts, (1..parts).collect());
+        document.bytes = parts;
+        document.cuts = (1..parts).collect();
         document.path.clone()
     }
 

@@ -146,7 +146,7 @@ impl Sim {
         };
         let task_id = lookup.task_id;
         let natives = bundles::natives();
-        let key = lookup.key((bundles::own(), &natives), &coverage);
+        let key = lookup.key(bundles::own(), &natives, &coverage);
         let ground = self
             .known_to(lead)
             .and_then(|job| Some((job.node_of(task_id)?.1, job.tasks.get(&task_id)?)))

@@ -245,7 +245,8 @@ impl Fleet {
         self.is_stormy = false;
         self.cuts.clear();
         for node in &mut self.nodes {
-            (node.clock_ms, node.full_until) = (Climate::CLOCK_MS, 0);
+            node.clock_ms = Climate::CLOCK_MS;
+            node.full_until = 0;
         }
         if self.climate.is_skewed {
             self.epoch_ms += 2 * Climate::CLOCK_MS;
@@ -254,7 +255,8 @@ impl Fleet {
 
     /// Lets time pass until the nodes agree.
     fn settle(&mut self) -> Result<(), Breach> {
-        let (healed, mut pause) = (self.now, 2_000);
+        let healed = self.now;
+        let mut pause = 2_000;
         loop {
             self.run_until(self.now + pause)?;
             self.ensure_lawful()?;
@@ -318,7 +320,8 @@ impl Fleet {
     }
 
     fn take(&mut self, place: usize, event: Event) -> Result<(), Breach> {
-        let (mono, wall) = (self.mono(), self.wall(place));
+        let mono = self.mono();
+        let wall = self.wall(place);
         let Some(process) = self.nodes[place].process.as_mut() else {
             // All other events are for a process.
             self.start(place);
@@ -335,7 +338,7 @@ impl Fleet {
                 let actions = process.membership.on_opened(link, opened, mono);
                 self.perform(place, actions);
             }
-            Event::Arrived { link, from, frame } => self.receive(place, (link, from), frame)?,
+            Event::Arrived { link, from, frame } => self.receive(place, link, from, frame)?,
             Event::Closed(link) => {
                 let actions = process.membership.on_closed(link, "it has broken", mono);
                 self.perform(place, actions);
@@ -368,7 +371,7 @@ impl Fleet {
         let times = (self.mono(), self.wall(place));
         let chance = self.dice.any();
         let node = &mut self.nodes[place];
-        node.process = Some(Process::start(node, (self.bug, &self.climate), times, chance));
+        node.process = Some(Process::start(node, self.bug, &self.climate, times, chance));
         // A node may write something before it has found its fleet.
         for (event, most) in [
             (Event::Tick, TICK_MS),
@@ -426,7 +429,8 @@ impl Fleet {
         let Some(process) = node.process.take() else {
             return;
         };
-        (node.life, node.paused_until) = (node.life + 1, 0);
+        node.life = node.life + 1;
+        node.paused_until = 0;
         self.report.crashes += 1;
         let is_sending = self.events.values().any(|due| due.event.is_sent_by(node.number));
         let mut count = |site: Site, is_hit: bool| self.report.sites[site as usize] += u64::from(is_hit);

@@ -150,7 +150,7 @@ impl Sim {
         // A plan is judged by what came of it, or by the refusals on record.
         let is_plan = receipt.task_id == TaskId::planning(self.job_id);
         // A lead on its way out may still tell what was begun anew meanwhile.
-        let is_decided = is_plan || task.is_some_and(|task| has_ended((receipt.task_id, task), receipt_id));
+        let is_decided = is_plan || task.is_some_and(|task| has_ended(receipt.task_id, task, receipt_id));
         ensure(outcomes.is_empty() || is_decided, "I13 credit", || {
             format!("{receipt_id} has an outcome before its task's end is durable")
         })

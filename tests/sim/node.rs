@@ -149,7 +149,8 @@ impl Sim {
     }
 
     fn send_request(&mut self, request: Request) {
-        let (delay_ms, generation) = (self.net_ms(), self.store.generation);
+        let delay_ms = self.net_ms();
+        let generation = self.store.generation;
         self.schedule.send(
             Channel::ToStore(request.lead),
             delay_ms,
@@ -279,7 +280,8 @@ impl Sim {
         let lead = Lead::with_bugs(
             job,
             self.store.frames().len() as u64,
-            (Arc::clone(roles()), self.setup.bugs.lead),
+            Arc::clone(roles()),
+            self.setup.bugs.lead,
         );
         let (epoch, began_ms) = (lease.epoch, self.schedule.now_ms());
         let shell = LeadShell {
@@ -419,7 +421,8 @@ impl Sim {
     fn same_fold(&self, job: &BudgetedJob, who: &str) -> Result<(), Breach> {
         let bytes = |job: &BudgetedJob| rmp_serde::to_vec(job).expect("the fold has an encoding");
         ensure(bytes(job) == bytes(&self.truth.fold), "I11 audit", || {
-            let (own, truth) = (job.ledger.reserved(), self.truth.fold.ledger.reserved());
+            let own = job.ledger.reserved();
+            let truth = self.truth.fold.ledger.reserved();
             format!("{who} is not the fold of the journal (reserved {own:?}, and by the journal {truth:?})")
         })
     }
@@ -495,7 +498,8 @@ impl Sim {
         let Some(shell) = self.leads.get_mut(&no) else {
             return Ok(());
         };
-        let (node, epoch) = (shell.node, shell.epoch);
+        let node = shell.node;
+        let epoch = shell.epoch;
         if self.strikes(Site::Append, When::Before) {
             return self.crash_node(node);
         }
@@ -559,7 +563,9 @@ impl Sim {
         let Some(shell) = self.leads.get(&no) else {
             return Ok(());
         };
-        let (status, output, node) = (shell.lead.job().status, shell.lead.job().output, shell.node);
+        let status = shell.lead.job().status;
+        let output = shell.lead.job().output;
+        let node = shell.node;
         let forgot = shell.must_cancel && !status.is_terminal();
         ensure(!forgot, "I20 liveness", || format!("a cancelled job is {status}"))?;
         if status.is_terminal() {

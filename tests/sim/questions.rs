@@ -77,7 +77,7 @@ impl Questions {
                     Some(_) => Occasion::Answer,
                     None => Occasion::TimeOver,
                 });
-                self.answer((*task_id, text.as_str(), by.as_deref()), fold, at)
+                self.answer(*task_id, text.as_str(), by.as_deref(), fold, at)
             }
             JobEvent::TaskSucceeded { task_id, output, .. } if asking(fold, *task_id).is_some() => {
                 let answer = fold
@@ -117,7 +117,9 @@ impl Questions {
     /// A question has its answer: the one that a person has given to it, or that of the plan once the time is over.
     fn answer(
         &mut self,
-        (task_id, text, by): (TaskId, &str, Option<&str>),
+        task_id: TaskId,
+        text: &str,
+        by: Option<&str>,
         fold: &JobState,
         at: Timestamp,
     ) -> Result<(), Breach> {

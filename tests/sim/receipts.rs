@@ -59,7 +59,7 @@ impl Receipts {
                 task_id,
                 receipt_id,
                 outcome,
-            } => self.credit((*task_id, *receipt_id), outcome.as_ref(), fold)?,
+            } => self.credit(*task_id, *receipt_id, outcome.as_ref(), fold)?,
             JobEvent::TaskSucceeded { task_id, .. } => judged(*task_id, fold)?,
             event if event.ends_job() => self.all_told()?,
             _ => {}
@@ -72,7 +72,7 @@ impl Receipts {
         let kinds = [AgentKind::Worker, AgentKind::Critic, AgentKind::Planner];
         let kind = kinds
             .into_iter()
-            .find(|kind| receipt.receipt_id == receipt_of((task_id, task), *kind));
+            .find(|kind| receipt.receipt_id == receipt_of(task_id, task, *kind));
         ensure(
             kind.is_some() && receipt.task_id == task_id,
             "I12 receipts",
@@ -104,7 +104,7 @@ impl Receipts {
 
     fn propose(&self, task_id: TaskId, proposals: &[Proposal], fold: &JobState) -> Result<(), Breach> {
         let task = fold.tasks.get(&task_id);
-        let receipt_id = receipt_of((task_id, task), AgentKind::Worker);
+        let receipt_id = receipt_of(task_id, task, AgentKind::Worker);
         let is_open = task.is_some_and(|task| !task.status.is_terminal());
         // Of work that is not judged yet there are lessons for either end.
         let most = |polarity| proposals.iter().filter(|one| one.polarity == polarity).count();
@@ -121,7 +121,8 @@ impl Receipts {
 
     fn credit(
         &mut self,
-        (task_id, receipt_id): (TaskId, ReceiptId),
+        task_id: TaskId,
+        receipt_id: ReceiptId,
         outcome: Option<&Outcome>,
         fold: &JobState,
     ) -> Result<(), Breach> {
@@ -140,7 +141,7 @@ impl Receipts {
         let Some(outcome) = outcome else { return Ok(()) };
         let is_plan = task_id == TaskId::planning(fold.job_id);
         let task = fold.tasks.get(&task_id);
-        let is_decided = is_plan || task.is_some_and(|task| has_ended((task_id, task), receipt_id));
+        let is_decided = is_plan || task.is_some_and(|task| has_ended(task_id, task, receipt_id));
         ensure(
             outcome.receipt_id == receipt_id && outcome.score_milli <= 1000 && is_decided,
             "I13 credit",
@@ -162,7 +163,7 @@ impl Receipts {
 
 /// What work hands in that was accepted is no more than a run may.
 fn judged(task_id: TaskId, fold: &JobState) -> Result<(), Breach> {
-    let receipt_id = receipt_of((task_id, fold.tasks.get(&task_id)), AgentKind::Worker);
+    let receipt_id = receipt_of(task_id, fold.tasks.get(&task_id), AgentKind::Worker);
     let handed_in = fold
         .receipts
         .get(&receipt_id)
@@ -175,7 +176,7 @@ fn judged(task_id: TaskId, fold: &JobState) -> Result<(), Breach> {
 }
 
 /// The receipt of a task's present agent of this kind.
-fn receipt_of((task_id, task): (TaskId, Option<&TaskState>), kind: AgentKind) -> ReceiptId {
+fn receipt_of(task_id: TaskId, task: Option<&TaskState>, kind: AgentKind) -> ReceiptId {
     match kind {
         AgentKind::Worker => worker_receipt(task_id, task.map_or(0, |task| task.refused_tiers.len())),
         AgentKind::Critic | AgentKind::Planner => ReceiptId::derive(task_id, kind.as_str()),
@@ -184,6 +185,6 @@ fn receipt_of((task_id, task): (TaskId, Option<&TaskState>), kind: AgentKind) ->
 
 /// Whether the work behind a receipt has come to an end. That of a task that began anew has before, and that of a model
 /// from which a larger one has taken over has as well.
-pub(crate) fn has_ended((task_id, task): (TaskId, &TaskState), receipt_id: ReceiptId) -> bool {
+pub(crate) fn has_ended(task_id: TaskId, task: &TaskState, receipt_id: ReceiptId) -> bool {
     task.status.is_terminal() || task.base().times > 0 || task.is_refused(task_id, receipt_id)
 }

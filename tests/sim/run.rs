@@ -186,7 +186,8 @@ pub(crate) struct Sim {
 impl Sim {
     /// A world before its beginning.
     pub(crate) fn new(setup: Setup) -> Self {
-        let (mut dice, mut more) = (Dice::new(setup.seed), Dice::new(!setup.seed));
+        let mut dice = Dice::new(setup.seed);
+        let mut more = Dice::new(!setup.seed);
         let mut people = Dice::new(setup.seed.wrapping_add(1 << 40));
         let swarm = Swarm::draw(&mut dice);
         let swarm = match setup.kind {
@@ -303,7 +304,9 @@ impl Sim {
 
     /// A job ends badly only for a reason that this seed gave it.
     fn is_deserved(&self, end: End) -> Result<(), Breach> {
-        let (manners, weather, job) = (&self.swarm.manners, &self.swarm.weather, &self.truth.fold);
+        let manners = &self.swarm.manners;
+        let weather = &self.swarm.weather;
+        let job = &self.truth.fold;
         let mut tasks = job.tasks.values();
         let deserved = match end {
             // The books have checked that a task's own limit was reached.

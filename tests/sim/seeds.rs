@@ -250,7 +250,9 @@ pub(crate) fn explore<T: Default + Send>(
     let stop = AtomicBool::new(false);
     let shares = std::thread::scope(|scope| {
         let start = |thread: u64| {
-            let (name, stop, play) = (format!("sim-{thread}"), &stop, &play);
+            let name = format!("sim-{thread}");
+            let stop = &stop;
+            let play = &play;
             let builder = std::thread::Builder::new().name(name);
             let work = move || {
                 share(

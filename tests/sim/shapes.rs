@@ -90,8 +90,10 @@ fn many_shapes() {
 
 #[test]
 fn finds_planted_bugs_of_shapes() {
-    let (mut keeps, mut shares) = (LeadBugs::default(), LeadBugs::default());
-    (keeps.keeps_cancelled_budget, shares.shares_locks) = (true, true);
+    let mut keeps = LeadBugs::default();
+    let mut shares = LeadBugs::default();
+    keeps.keeps_cancelled_budget = true;
+    shares.shares_locks = true;
     for (bugs, invariant) in [(keeps, oracle::RETURNED), (shares, oracle::ONE_HOLDER)] {
         let mut breaches = (0..SEEDS.0).filter_map(|seed| run(seed, bugs).err());
         assert!(

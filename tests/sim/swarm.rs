@@ -176,7 +176,8 @@ impl Swarm {
     /// The same with agents that go round in circles or search, with models that take over from smaller ones, and with a
     /// call in the plan.
     pub(crate) fn enriched(mut self, dice: &mut Dice) -> Self {
-        let (job, manners) = (&mut self.job, &mut self.manners);
+        let job = &mut self.job;
+        let manners = &mut self.manners;
         manners.circles = dice.pick(&[0, 0, 6]);
         manners.looks = dice.pick(&[0, 1, 3]);
         manners.withheld = dice.pick(&[0, 0, 50]);
@@ -223,10 +224,14 @@ impl Swarm {
         let manners = &mut self.manners;
         manners.change = 3;
         // One step a task, so that the first reading is paid for and the second is not.
-        (manners.calls_max, manners.misfit, manners.rejection, manners.memo) = (0, 0, 0, 0);
+        manners.calls_max = 0;
+        manners.misfit = 0;
+        manners.rejection = 0;
+        manners.memo = 0;
         manners.topups = 0;
         self.weather.calm_at_ms = 20_000;
-        (self.job.spec.review.opinion, self.job.spec.knowledge.used) = (false, false);
+        self.job.spec.review.opinion = false;
+        self.job.spec.knowledge.used = false;
         let readers = PlanNode {
             optional: true,
             ..read()
@@ -287,7 +292,8 @@ fn draw_job(dice: &mut Dice) -> JobPlan {
     let documents = (0..dice.between(1, 4))
         .map(|index| document(index, dice))
         .collect();
-    let (plan, has_tight_nodes) = (draw_plan(dice), dice.one_in(8));
+    let plan = draw_plan(dice);
+    let has_tight_nodes = dice.one_in(8);
     let text = serde_json::json!({"name": "sim", "goal": "why?"});
     let mut spec: JobSpec = serde_json::from_value(text).expect("the smallest spec is valid");
     spec.review.rounds = dice.pick(&[0, 1, 2, 4]);
@@ -296,7 +302,8 @@ fn draw_job(dice: &mut Dice) -> JobPlan {
     spec.work.workers_max = dice.pick(&[1, 2, 8]);
     spec.work.attempts_max = dice.pick(&[2, 3, 6]);
     spec.work.steps_per_task_max = if has_tight_nodes { 3 } else { 64 };
-    let (by_model, is_tight) = (dice.one_in(6), dice.one_in(4));
+    let by_model = dice.one_in(6);
+    let is_tight = dice.one_in(4);
     if by_model {
         spec.shape = Shape::Model;
     }
@@ -443,7 +450,9 @@ fn add_question(plan: &mut Plan, dice: &mut Dice) {
         return;
     };
     Arc::make_mut(writer).deps.push(APPROVE.to_owned());
-    let (has_choices, is_limited, has_default) = (dice.one_in(2), dice.one_in(2), !dice.one_in(4));
+    let has_choices = dice.one_in(2);
+    let is_limited = dice.one_in(2);
+    let has_default = !dice.one_in(4);
     let question = PlanNode {
         instructions: Some("Is it good?".to_owned()),
         choices: ["yes", "no"]
@@ -481,7 +490,8 @@ fn verify(dep: &str) -> PlanNode {
 }
 
 fn draw_plan(dice: &mut Dice) -> Plan {
-    let (noop_count, pass) = (dice.between(0, 5), node("pass", NodeKind::Join, None, &["noop"]));
+    let noop_count = dice.between(0, 5);
+    let pass = node("pass", NodeKind::Join, None, &["noop"]);
     let mut nodes = match dice.index(10) {
         0 | 1 => vec![listing(), read(), brief(&["read"]), verify("brief")],
         2 => vec![answer(), verify("answer")],

@@ -71,12 +71,13 @@ impl Archive {
 
     /// Returns whether any node has counted the outcome of this receipt.
     pub(super) async fn is_counted(&self, receipt: &Receipt) -> Result<bool, KnowledgeError> {
-        self.has_outcome((receipt.job_id, receipt.receipt_id)).await
+        self.has_outcome(receipt.job_id, receipt.receipt_id).await
     }
 
     pub(super) async fn has_outcome(
         &self,
-        (job_id, receipt_id): (JobId, ReceiptId),
+        job_id: JobId,
+        receipt_id: ReceiptId,
     ) -> Result<bool, KnowledgeError> {
         let counted = self.facts.is_counted(job_id, receipt_id);
         counted.await.map_err(|error| unavailable(&error))
@@ -208,7 +209,8 @@ impl KnowledgeState {
             return;
         }
         for fact in facts.iter().filter(|fact| !is_private(fact)) {
-            let (replica, is_own) = (self.base.replica(), fact.origin().node == self.node);
+            let replica = self.base.replica();
+            let is_own = fact.origin().node == self.node;
             if (is_own || replica.proof(fact).is_none()) && replica.holds(fact) {
                 self.archive(fact);
                 self.unarchived.is_announced |= !is_own;
@@ -264,9 +266,11 @@ impl KnowledgeState {
 
     /// Returns the write of the queued changes, which has to succeed before their batch is committed.
     pub(super) fn archiving(&mut self) -> impl Future<Output = Result<(), KnowledgeError>> + use<> {
-        let (archive, changes) = (self.arguments.archive.clone(), mem::take(&mut self.unarchived));
+        let archive = self.arguments.archive.clone();
+        let changes = mem::take(&mut self.unarchived);
         // The node's number is random.
-        let (node, id) = (self.node, (self.node ^ self.now()).cast_signed());
+        let node = self.node;
+        let id = (self.node ^ self.now()).cast_signed();
         async move {
             match archive {
                 Some(archive) => archive.write(changes, node, id).await,
@@ -344,7 +348,8 @@ fn is_private(fact: &Fact) -> bool {
 }
 
 fn row(fact: &Fact, proof: Option<Proof>) -> ArchivedFact {
-    let ((key, value), stamp) = (codec::row(fact), fact.stamp());
+    let (key, value) = codec::row(fact);
+    let stamp = fact.stamp();
     ArchivedFact {
         key,
         version: [stamp.inc.to_be_bytes().as_slice(), &stamp.seq.to_be_bytes()].concat(),

@@ -76,8 +76,10 @@ impl Exchange {
     /// The exchange of the node with this number; `seed` is another one at each start.
     pub(super) fn new(
         arguments: ExchangeArguments,
-        (node, groups): (u64, BTreeSet<u32>),
-        (fleet, seed): (Fleet, u64),
+        node: u64,
+        groups: BTreeSet<u32>,
+        fleet: Fleet,
+        seed: u64,
     ) -> Self {
         fleet
             .card

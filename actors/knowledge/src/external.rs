@@ -13,6 +13,7 @@ use anthill_contracts::knowledge::recall::RunReport;
 use anthill_contracts::knowledge::signal::{EvidenceClass, Origin, Outcome, Polarity, Receipt, Visibility};
 use anthill_contracts::ports::knowledge::KnowledgeError;
 use anthill_otp::mailbox::MailPermit;
+use anthill_signals::base::LessonOrigin;
 use anthill_signals::base::{ExternalRecall, Refusal, VERDICT_SOURCE};
 use anthill_signals::choice::retrieval::Vector;
 
@@ -382,10 +383,14 @@ impl KnowledgeState {
         polarity: Polarity,
         text: &str,
     ) -> Result<Proposed, Refusal> {
-        let origin = (&receipt.tenant, &receipt.scope, receipt.job_id);
+        let origin = LessonOrigin {
+            tenant: &receipt.tenant,
+            scope: &receipt.scope,
+            run: receipt.job_id,
+        };
         let (taken, text) = self
             .base
-            .propose(origin, (polarity, text), proposer.name, self.now())?;
+            .propose(origin, polarity, text, proposer.name, self.now())?;
         self.keep(&taken.facts);
         let tenant = Origin::tenant_number(&receipt.tenant);
         let task = receipt.task_text().unwrap_or_default();
@@ -470,15 +475,13 @@ impl KnowledgeState {
         };
         let replaced = lesson.supersedes.filter(is_learned);
         let taken = if lesson.parents.is_empty() {
-            let origin = (&lesson.tenant, &lesson.scope, lesson.job_id);
+            let origin = LessonOrigin {
+                tenant: &lesson.tenant,
+                scope: &lesson.scope,
+                run: lesson.job_id,
+            };
             self.base
-                .propose_derived(
-                    origin,
-                    (lesson.polarity, &lesson.text),
-                    "reflection",
-                    replaced,
-                    now,
-                )?
+                .propose_derived(origin, lesson.polarity, &lesson.text, "reflection", replaced, now)?
                 .0
         } else {
             self.base.merge(tenant, &lesson.parents, &lesson.text, now)?

@@ -77,7 +77,8 @@ struct Probe {
 impl Probe {
     /// The call has ended.
     fn end(mut self, output: &ToolOutput) {
-        (self.ok, self.is_answered) = (output.ok, !output.is_unknown);
+        self.ok = output.ok;
+        self.is_answered = !output.is_unknown;
     }
 }
 
@@ -338,7 +339,8 @@ impl GuardDesk {
     }
 
     fn probed(&self, probe: &Probe) {
-        let (now, book) = (self.now(), self.book(probe.tenant));
+        let now = self.now();
+        let book = self.book(probe.tenant);
         let mut breakers = self.breakers.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(breakers) = breakers.get_mut(&probe.tenant) else {
             return;

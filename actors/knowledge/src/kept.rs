@@ -294,7 +294,8 @@ impl Kept {
         let mut kept = Self::read(&rows);
         drop(rows);
         if kept.is_old {
-            let (mut pages, mut tenants) = (Pages::of(store), BTreeSet::from([TenantId::default()]));
+            let mut pages = Pages::of(store);
+            let mut tenants = BTreeSet::from([TenantId::default()]);
             while let Some(page) = pages.next().await? {
                 tenants.extend(page.iter().filter_map(|row| Some(receipt_of(row).ok()?.tenant)));
             }
@@ -388,10 +389,8 @@ impl Kept {
 
 /// Fails for a row that a newer version wrote and that this one would overwrite. Newer facts are kept as they are.
 fn check_not_newer(row: &FactRow) -> Result<(), KnowledgeError> {
-    let (what, value) = (
-        "a row of `knowledge.db`",
-        row.value.as_deref().unwrap_or_default(),
-    );
+    let what = "a row of `knowledge.db`";
+    let value = row.value.as_deref().unwrap_or_default();
     let error = match row.key.as_slice() {
         NODE_KEY => stored::decode::<NodeRow>(what, value).err(),
         key if key.starts_with(BREAKER_KEY) => stored::decode::<BreakerRow>(what, value).err(),

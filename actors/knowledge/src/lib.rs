@@ -223,7 +223,7 @@ impl Actor for KnowledgeActor {
         let mut kept = Kept::load(&*arguments.store).await?;
         let cuts = std::mem::take(&mut kept.cuts);
         let is_old = kept.is_old || kept.is_moved;
-        let mut state = KnowledgeState::open((arguments, fleet), myself, kept);
+        let mut state = KnowledgeState::open(arguments, fleet, myself, kept);
         state.fleet.node.store(state.node, Ordering::Relaxed);
         state.keep_node();
         if is_old {
@@ -268,7 +268,8 @@ impl Actor for KnowledgeActor {
 
 impl KnowledgeState {
     fn open(
-        (arguments, fleet): (KnowledgeArguments, Fleet),
+        arguments: KnowledgeArguments,
+        fleet: Fleet,
         myself: ActorRef<Mail<KnowledgeMessage>>,
         kept: Kept,
     ) -> Self {
@@ -460,7 +461,8 @@ impl KnowledgeState {
             self.decide(question, permit);
             return;
         }
-        let (store, myself) = (Arc::clone(&self.arguments.store), self.myself.clone());
+        let store = Arc::clone(&self.arguments.store);
+        let myself = self.myself.clone();
         let archive = self.arguments.archive.clone();
         self.tasks.spawn(async move {
             let found = match question.drop_counted(archive.as_ref()).await {
@@ -677,7 +679,8 @@ impl KnowledgeState {
     fn begin_exchange(&mut self) {
         let given = self.fleet.exchange.borrow().clone();
         let Some(given) = given else {
-            let (mut fleet, myself) = (self.fleet.exchange.subscribe(), self.myself.clone());
+            let mut fleet = self.fleet.exchange.subscribe();
+            let myself = self.myself.clone();
             self.tasks.spawn(async move {
                 if fleet.wait_for(Option::is_some).await.is_ok() {
                     // An actor that is gone needs no fleet; the next one looks for it at its start.
@@ -686,10 +689,10 @@ impl KnowledgeState {
             });
             return;
         };
-        let me = (self.node, self.arguments.groups.clone());
+        let groups = self.arguments.groups.clone();
         // The number that was drawn for a node without one is another one at each start.
         let seed = self.arguments.node;
-        self.exchange = Some(Exchange::new(given, me, (self.fleet.clone(), seed)));
+        self.exchange = Some(Exchange::new(given, self.node, groups, self.fleet.clone(), seed));
         self.await_round();
     }
 
@@ -718,7 +721,8 @@ impl KnowledgeState {
         let Some(exchange) = &mut self.exchange else {
             return;
         };
-        let (pause, myself) = (exchange.pause(), self.myself.clone());
+        let pause = exchange.pause();
+        let myself = self.myself.clone();
         self.tasks.spawn(async move {
             tokio::time::sleep(pause).await;
             let word = Word::Round;
@@ -751,7 +755,8 @@ impl KnowledgeState {
     /// exchange, one alone by its next tick.
     fn tell_outages(&mut self) {
         let found = self.arguments.guards.as_ref().map(|desk| desk.outages());
-        let (mut facts, now) = (Vec::new(), self.now());
+        let mut facts = Vec::new();
+        let now = self.now();
         for (tenant, outage) in found.unwrap_or_default() {
             match self.base.note_outage(&outage, tenant, now) {
                 Ok(noted) => facts.extend(noted.facts),
@@ -880,8 +885,10 @@ impl KnowledgeState {
             self.ledger.written();
             return;
         }
-        let (waiting, archiving) = (self.outgoing.begin(), self.archiving());
-        let (store, myself) = (Arc::clone(&self.arguments.store), self.myself.clone());
+        let waiting = self.outgoing.begin();
+        let archiving = self.archiving();
+        let store = Arc::clone(&self.arguments.store);
+        let myself = self.myself.clone();
         self.tasks.spawn(async move {
             let outcome = match archiving.await {
                 Ok(()) => store.commit(batch).await,

@@ -61,10 +61,8 @@ async fn exposures(knowledge: &KnowledgeHandle, signals: Vec<SignalId>) -> Resul
             PeerQuestion::SIGNALS_MAX
         ));
     }
-    let (store, room) = (
-        Arc::clone(&knowledge.store),
-        Arc::clone(&knowledge.looks).acquire_owned().await,
-    );
+    let store = Arc::clone(&knowledge.store);
+    let room = Arc::clone(&knowledge.looks).acquire_owned().await;
     // Reading all receipts takes a while where they are many, and the loops of the runtime must not wait for that.
     let looking = spawn_blocking(move || {
         // It is held until the look has ended, also where the node that asks does not wait for that.

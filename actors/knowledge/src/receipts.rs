@@ -29,7 +29,9 @@ pub async fn collect_receipts<F: Future<Output = Result<BTreeSet<JobId>, UserErr
     gone_among: impl Fn(Vec<JobId>) -> F,
     dry_run: bool,
 ) -> Result<(u64, u64), UserError> {
-    let (mut pages, mut receipts, mut bytes) = (Pages::of(store), 0, 0);
+    let mut pages = Pages::of(store);
+    let mut receipts = 0;
+    let mut bytes = 0;
     while let Some(page) = pages.next().await? {
         let mut of_jobs: BTreeMap<Option<JobId>, Vec<&ReceiptRow>> = BTreeMap::new();
         for row in &page {

@@ -285,7 +285,8 @@ async fn taught(class: EvidenceClass, score_milli: u16) -> Vec<(SignalId, i32)> 
         let receipt = handle.recall(ask(number)).await.expect("a receipt");
         let mut conclusion = conclusion(&receipt);
         conclusion.proposals.clear();
-        (conclusion.outcomes[0].class, conclusion.outcomes[0].score_milli) = (class, score_milli);
+        conclusion.outcomes[0].class = class;
+        conclusion.outcomes[0].score_milli = score_milli;
         handle.conclude(conclusion).await.expect("it is durable");
     }
     gains(&handle).await
@@ -560,7 +561,8 @@ async fn a_look_at_everything_tells_how_often_conditions_have_changed() {
 
 #[tokio::test(start_paused = true)]
 async fn a_large_base_has_its_metrics_from_a_survey() {
-    let (mut large, now) = (base(Vec::new()), SystemClock::new().now().0);
+    let mut large = base(Vec::new());
+    let now = SystemClock::new().now().0;
     for number in 0..=4096 {
         let body = SignalBody::Action {
             schema: SCHEMA.to_owned(),
@@ -634,7 +636,8 @@ async fn an_unreported_receipt_expires() {
 
 /// Checks the metrics of a node that has the facts of this base, and a vote.
 async fn check_metrics_with(base: &KnowledgeBase) {
-    let (recorded, store) = (Recorded::begin(), Arc::new(MemoryKnowledge::default()));
+    let recorded = Recorded::begin();
+    let store = Arc::new(MemoryKnowledge::default());
     let voted = Fact::ScopeCell {
         origin: Origin { tenant: 1, node: 1 },
         scope: ScopeId::of(&"read".parse().expect("a scope")),

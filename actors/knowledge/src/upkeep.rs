@@ -59,7 +59,8 @@ impl KnowledgeState {
     }
 
     pub(super) fn on_ticked(&mut self) {
-        let (now, is_large) = (self.now(), self.base.is_large());
+        let now = self.now();
+        let is_large = self.base.is_large();
         self.schedule.now += 1;
         let facts = if is_large {
             self.base.tick_briefly(now)
@@ -94,7 +95,8 @@ impl KnowledgeState {
     fn begin_survey(&mut self, with_stats: bool) {
         self.schedule.survey = u64::MAX;
         let survey = self.base.survey(self.now());
-        let (clock, myself) = (Arc::clone(&self.arguments.clock), self.myself.clone());
+        let clock = Arc::clone(&self.arguments.clock);
+        let myself = self.myself.clone();
         let run = move || {
             let (findings, took) = timed(&*clock, || survey.run());
             let stats = || timed(&*clock, || survey.node_stats());

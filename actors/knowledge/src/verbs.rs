@@ -155,10 +155,8 @@ impl KnowledgeHandle {
         scope: ScopePath,
         options: &[String],
     ) -> Result<Vec<TrackRecord>, KnowledgeError> {
-        let (tenant, options) = (
-            Origin::tenant_number(tenant),
-            options.iter().map(|name| signal_of(name)).collect(),
-        );
+        let tenant = Origin::tenant_number(tenant);
+        let options = options.iter().map(|name| signal_of(name)).collect();
         self.call(|reply| KnowledgeMessage::GetRecords {
             options,
             scope,
@@ -315,7 +313,8 @@ fn ways(bundle: &Bundle) -> impl Iterator<Item = (ScopePath, Polarity, SignalBod
         listed.flat_map(move |(schema, ways)| {
             let scope = scope.clone();
             ways.iter().filter_map(move |way| {
-                let (schema, args) = (schema.clone(), way.to_string());
+                let schema = schema.clone();
+                let args = way.to_string();
                 Some((scope.clone()?, Polarity::Do, SignalBody::Action { schema, args }))
             })
         })

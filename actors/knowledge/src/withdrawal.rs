@@ -45,9 +45,9 @@ impl KnowledgeHandle {
             return Ok(());
         };
         self.gather(version, &mut retraction).await?;
-        let own = outcome(version, self.fleet.node.load(Ordering::Relaxed));
+        let (job_id, receipt_id) = outcome(version, self.fleet.node.load(Ordering::Relaxed));
         let is_archived = match &self.archive {
-            Some(archive) => archive.has_outcome(own).await?,
+            Some(archive) => archive.has_outcome(job_id, receipt_id).await?,
             None => false,
         };
         if is_archived {
@@ -66,7 +66,8 @@ impl KnowledgeHandle {
 
     /// Adds the runs of a version in the order in which they were credited, so that each decays as it has in the knowledge.
     async fn gather(&self, version: Digest, retraction: &mut Retraction) -> Result<(), KnowledgeError> {
-        let (mut pages, mut runs) = (Pages::of(&*self.store), Vec::new());
+        let mut pages = Pages::of(&*self.store);
+        let mut runs = Vec::new();
         while let Some(rows) = pages.next().await? {
             for row in &rows {
                 let Some(ConclusionRow { taught, verdict, .. }) = kept::conclusion_of(row) else {

@@ -160,7 +160,9 @@ impl Search {
                 if !self.values.is_empty() {
                     self.before = std::mem::take(&mut self.values);
                 }
-                (self.cut, self.broken, self.broken_until) = (None, None, 0);
+                self.cut = None;
+                self.broken = None;
+                self.broken_until = 0;
             }
         }
         start + length

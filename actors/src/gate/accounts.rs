@@ -58,7 +58,7 @@ pub struct Statement {
 }
 
 impl Statement {
-    fn of(account: &mut Account, (budget, now): (PeriodLimits, Timestamp)) -> Self {
+    fn of(account: &mut Account, budget: &PeriodLimits, now: Timestamp) -> Self {
         let [hour, today, month] = Period::ALL.map(|period| account.spending.spent(period, now));
         Self {
             hour,
@@ -66,7 +66,7 @@ impl Statement {
             month,
             unknown: account.unknown.spent(Period::Day, now),
             month_unknown: account.unknown.spent(Period::Month, now),
-            budget,
+            budget: *budget,
         }
     }
 }
@@ -99,15 +99,15 @@ struct Account {
 }
 
 impl Account {
-    fn add(&mut self, period: (Period, Timestamp), costs: Costs) {
-        self.spending.add(period, costs.known.plus(costs.unknown));
-        self.unknown.add(period, costs.unknown);
+    fn add(&mut self, period: Period, now: Timestamp, costs: Costs) {
+        self.spending.add(period, now, costs.known.plus(costs.unknown));
+        self.unknown.add(period, now, costs.unknown);
     }
 
     fn settle(&mut self, reserved: Amount, costs: Costs, now: Timestamp) {
         self.spending
-            .settle((reserved, costs.known.plus(costs.unknown)), now);
-        self.unknown.settle((Amount::ZERO, costs.unknown), now);
+            .settle(reserved, costs.known.plus(costs.unknown), now);
+        self.unknown.settle(Amount::ZERO, costs.unknown, now);
     }
 }
 
@@ -164,7 +164,8 @@ impl Accounts {
     pub async fn draw<'a>(
         &'a self,
         tenant: &'a TenantId,
-        (model, worst): (&ModelName, WorstCase),
+        model: &ModelName,
+        worst: WorstCase,
     ) -> Result<Draw<'a>, Box<Obstacle>> {
         let price = priced(model, worst, &self.budgets_of(tenant));
         let amount = price.inspect_err(|_| metrics::refused_action(tenant, "quota"))?;
@@ -234,7 +235,8 @@ impl Accounts {
             Some(chunks) => &self.read(&*chunks.store.journals).await?,
             None => self.sums().await?,
         };
-        let (budgets, now) = (lock(&self.budgets).clone(), self.clock.now());
+        let budgets = lock(&self.budgets).clone();
+        let now = self.clock.now();
         let mut found: BTreeMap<TenantId, Statement> = BTreeMap::new();
         for (tenant, budget) in budgets.tenants {
             found.entry(tenant).or_default().budget = budget;
@@ -243,10 +245,10 @@ impl Accounts {
         for (tenant, account) in &mut sums.tenants {
             if !account.spending.spent(Period::Month, now).is_zero() {
                 let statement = found.entry(tenant.clone()).or_default();
-                *statement = Statement::of(account, (statement.budget, now));
+                *statement = Statement::of(account, &statement.budget, now);
             }
         }
-        Ok((Statement::of(&mut sums.all, (budgets.all, now)), found))
+        Ok((Statement::of(&mut sums.all, &budgets.all, now), found))
     }
 
     /// Whether any budget has a limit.
@@ -267,7 +269,7 @@ impl Accounts {
             // Before there is a look for room: what is given back after it is heard of.
             let freed = self.freed.notified();
             let most = self.fit(sums, tenant, worst);
-            match self.reserve(sums, (tenant, most)) {
+            match self.reserve(sums, tenant, most) {
                 Ok(()) => return Ok(most),
                 Err((shortage, _)) if shortage.cause == Cause::Reserved => freed.await,
                 Err(refusal) => return Err((refusal, most)),
@@ -281,11 +283,12 @@ impl Accounts {
     }
 
     async fn read(&self, store: &dyn Store) -> Result<Mutex<Sums>, StoreError> {
-        let (mut sums, now) = (Sums::default(), self.clock.now());
+        let mut sums = Sums::default();
+        let now = self.clock.now();
         for period in Period::ALL {
             for (tenant, costs) in store.spent(period.start(now)).await? {
-                sums.all.add((period, now), costs);
-                sums.tenants.entry(tenant).or_default().add((period, now), costs);
+                sums.all.add(period, now, costs);
+                sums.tenants.entry(tenant).or_default().add(period, now, costs);
             }
         }
         Ok(Mutex::new(sums))
@@ -300,7 +303,8 @@ impl Accounts {
 
     /// Lowers a call to what the budgets have left once all open reservations are given back.
     fn fit(&self, sums: &Mutex<Sums>, tenant: &TenantId, worst: WorstCase) -> Amount {
-        let ([common, own], now) = (self.budgets_of(tenant), self.clock.now());
+        let [common, own] = self.budgets_of(tenant);
+        let now = self.clock.now();
         let mut sums = lock(sums);
         let Sums { all, tenants } = &mut *sums;
         let spending = &mut tenants.entry(tenant.clone()).or_default().spending;
@@ -310,20 +314,15 @@ impl Accounts {
         within_common.fit(worst.floor, |of| spending.left(&own, now, of))
     }
 
-    fn reserve<'a>(
-        &self,
-        sums: &Mutex<Sums>,
-        (tenant, most): (&'a TenantId, Amount),
-    ) -> Result<(), Refusal<'a>> {
-        let ([common, own], now) = (self.budgets_of(tenant), self.clock.now());
+    fn reserve<'a>(&self, sums: &Mutex<Sums>, tenant: &'a TenantId, most: Amount) -> Result<(), Refusal<'a>> {
+        let [common, own] = self.budgets_of(tenant);
+        let now = self.clock.now();
         let mut sums = lock(sums);
         let Sums { all, tenants } = &mut *sums;
         let all = &mut all.spending;
         let spending = &mut tenants.entry(tenant.clone()).or_default().spending;
-        let of_all = all
-            .shortage((&common, now), most)
-            .map(|shortage| (shortage, None));
-        let of_own = spending.shortage((&own, now), most);
+        let of_all = all.shortage(&common, now, most).map(|shortage| (shortage, None));
+        let of_own = spending.shortage(&own, now, most);
         if let Some(refusal) = of_all.max(of_own.map(|shortage| (shortage, Some(tenant)))) {
             return Err(refusal);
         }

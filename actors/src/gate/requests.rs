@@ -122,7 +122,7 @@ impl RequestTurns for Waits {
 
     fn next(&self) -> BoxFuture<'_, RequestTurn> {
         let priority = self.priority.swap(REPEATED, Ordering::Relaxed);
-        let waiting = self.parts.turns.next((&self.origin, priority), &self.model);
+        let waiting = self.parts.turns.next(&self.origin, priority, &self.model);
         self.unless_held(self.parts.trust.after(waiting)).boxed()
     }
 

@@ -91,7 +91,8 @@ fn outlook(gate: &Gate, job: &JobRow) -> Outlook {
 
 #[tokio::test]
 async fn an_open_gate_lets_everything_pass() {
-    let (gate, origin) = (Gate::open(), origin());
+    let gate = Gate::open();
+    let origin = origin();
     let turn = gate.begin(&origin, true).await;
     assert!(matches!(turn, Ok(None)), "it has no turns");
     assert_eq!(gate.go_on(&origin, async { 7 }).await, Ok(7));
@@ -119,8 +120,10 @@ async fn a_kill_during_a_lapse_of_the_lease_stops_a_recorded_request() {
     let trust = Trust::new(Arc::new(SystemClock::new()));
     trust.set(Duration::MAX);
     let (gate, holds, _folder) = gate_with(TurnLimits::default(), trust.clone());
-    let (origin, model) = (Arc::new(origin()), "far/m".parse().expect("a name"));
-    let (lapsed, trust) = (&Semaphore::new(0), &trust);
+    let origin = Arc::new(origin());
+    let model = "far/m".parse().expect("a name");
+    let lapsed = &Semaphore::new(0);
+    let trust = &trust;
     let asking = move |turns: Arc<dyn RequestTurns>| async move {
         let _place = turns.place().await;
         trust.set(Duration::ZERO);
@@ -157,7 +160,8 @@ async fn what_waits_for_its_turn_is_let_go_when_it_is_held_back() {
 #[tokio::test]
 async fn a_request_that_waits_for_another_one_is_let_go_when_it_is_held_back() {
     let (gate, holds, _folder) = gate(TurnLimits::default());
-    let (origin, model) = (Arc::new(origin()), "far/m".parse().expect("a name"));
+    let origin = Arc::new(origin());
+    let model = "far/m".parse().expect("a name");
     let came = &Semaphore::new(0);
     let ask = || {
         let asking = move |turns: Arc<dyn RequestTurns>| async move {
@@ -183,7 +187,8 @@ async fn a_request_that_waits_for_another_one_is_let_go_when_it_is_held_back() {
 #[tokio::test]
 async fn a_request_that_is_cut_off_may_have_cost_all_that_it_can() {
     let (gate, holds, _folder) = gate(TurnLimits::default());
-    let (origin, model) = (Arc::new(origin()), "far/m".parse().expect("a name"));
+    let origin = Arc::new(origin());
+    let model = "far/m".parse().expect("a name");
     let accounts = &gate.0.as_ref().expect("it has parts").accounts;
     let came = &Semaphore::new(0);
     let ask = |goes_out: bool| {
@@ -221,13 +226,11 @@ async fn a_job_is_told_what_it_waits_for() {
         agents_max: 1,
         ..TurnLimits::default()
     });
-    let (loud, quiet) = (
-        origin(),
-        Origin {
-            job_id: JobId::new(2, 2),
-            ..origin()
-        },
-    );
+    let loud = origin();
+    let quiet = Origin {
+        job_id: JobId::new(2, 2),
+        ..origin()
+    };
     let job = JobRow {
         job_id: quiet.job_id,
         ..job_row()
@@ -249,7 +252,8 @@ async fn a_job_is_told_what_it_waits_for() {
 #[tokio::test]
 async fn a_request_is_known_as_long_as_it_is_made() {
     let (gate, _holds, _folder) = gate(TurnLimits::default());
-    let (origin, model) = (Arc::new(origin()), "far/m".parse().expect("a name"));
+    let origin = Arc::new(origin());
+    let model = "far/m".parse().expect("a name");
     let job = JobRow {
         job_id: origin.job_id,
         ..job_row()

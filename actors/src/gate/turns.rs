@@ -216,7 +216,7 @@ impl Turns {
     }
 
     /// Waits until a request with this priority is the next one to go out to its model.
-    pub(super) async fn next(&self, (origin, priority): (&Origin, u8), model: &ModelName) -> Turn {
+    pub(super) async fn next(&self, origin: &Origin, priority: u8, model: &ModelName) -> Turn {
         let claim = Claim {
             priority,
             ..claim(origin, Vec::new())
@@ -250,7 +250,7 @@ impl Turns {
     }
 
     /// What waits for its turn on behalf of a tenant's job.
-    pub fn waits_of(&self, (tenant, job_id): (&TenantId, JobId)) -> Vec<TurnWait> {
+    pub fn waits_of(&self, tenant: &TenantId, job_id: JobId) -> Vec<TurnWait> {
         let is_own = |waiter: &Waiter| waiter.job_id == job_id;
         let waits = self.queues().into_iter().filter_map(|(of, places)| {
             let standing = places.with(|queue, now| queue.standing(tenant, is_own, now))?;
@@ -426,7 +426,7 @@ impl Places {
     }
 
     /// Waits until the executor may run a call for a tenant. Of one tenant the first to come is the first to run.
-    pub(crate) async fn turn_of(self: &Arc<Self>, (tenant, job_id): (TenantId, JobId)) -> Turn {
+    pub(crate) async fn turn_of(self: &Arc<Self>, tenant: TenantId, job_id: JobId) -> Turn {
         let claim = Claim {
             tenant,
             scopes: Vec::new(),
@@ -447,7 +447,7 @@ impl Places {
         let Some((ticket, turn, since)) = waiting else {
             return Turn(Some((Arc::clone(self), claim)));
         };
-        let _waiting = Waiting::new(self, (claim.tenant, ticket));
+        let _waiting = Waiting::new(self, claim.tenant, ticket);
         let turn = turn.await.expect("the queue keeps a waiter until it is told");
         metrics::turn_came(self.of, self.clock.mono().saturating_sub(since));
         turn
@@ -474,7 +474,7 @@ struct Waiting<'a> {
 }
 
 impl<'a> Waiting<'a> {
-    fn new(places: &'a Places, (tenant, ticket): (TenantId, Ticket)) -> Self {
+    fn new(places: &'a Places, tenant: TenantId, ticket: Ticket) -> Self {
         metrics::turns_awaited(places.of, 1.0);
         Self {
             places,

@@ -71,7 +71,8 @@ impl UnderWay {
 
     /// Whether a job has agents, and all of them wait.
     pub(super) fn only_waits(&self, job_id: JobId) -> bool {
-        let (mut agents, mut waits) = (0, 0);
+        let mut agents = 0;
+        let mut waits = 0;
         for (_, activity) in self.lock().range(all_of(job_id)) {
             match activity {
                 Activity::Agent => agents += 1,

@@ -224,7 +224,8 @@ impl WorkerQueues {
 
     /// Returns the number of polls and of queued tasks, by tenant and role.
     pub fn counts(&self) -> BTreeMap<(TenantId, String), [u64; 2]> {
-        let (state, mut counts) = (self.lock(), BTreeMap::<_, [u64; 2]>::new());
+        let state = self.lock();
+        let mut counts = BTreeMap::<_, [u64; 2]>::new();
         let polls = state.polls.keys().map(|place| (place, 0));
         for ((tenant, role, _), index) in polls.chain(state.tasks.keys().map(|place| (place, 1))) {
             counts.entry((tenant.clone(), role.clone())).or_default()[index] += 1;
@@ -234,7 +235,8 @@ impl WorkerQueues {
 
     /// Returns what the tasks of a job wait for.
     pub(super) fn waits_of(&self, job_id: JobId) -> Vec<WorkerWait> {
-        let (state, mut waits) = (self.lock(), BTreeMap::new());
+        let state = self.lock();
+        let mut waits = BTreeMap::new();
         for task in state.tasks.values().filter(|task| task.job_id == job_id) {
             let polls = state.polls.range(places(&task.demand.tenant, &task.demand.role));
             let wait = waits.entry(&task.demand).or_insert_with(|| WorkerWait {

@@ -24,13 +24,13 @@ fn memo_keys_change_with_everything_that_matters_and_nothing_else() {
         end: 4,
     };
     let natives = anthill_brief::natives();
-    let known = (&**roles(), &natives);
+
     let key = |spec: &JobSpec, slice: &DocumentSlice| {
         let item = Item {
             document: Some(slice.clone()),
             ..Item::written("")
         };
-        memo_key(spec, &node(1), known, MemoInput::Item(&item))
+        memo_key(spec, &node(1), roles(), &natives, MemoInput::Item(&item))
     };
     let base = key(&spec, &slice);
     assert!(base.is_some());
@@ -53,7 +53,8 @@ fn memo_keys_change_with_everything_that_matters_and_nothing_else() {
     ];
     for (changes, matters) in [(&same[..], false), (&other[..], true)] {
         for (index, change) in changes.iter().enumerate() {
-            let (mut changed, mut part) = (spec.clone(), slice.clone());
+            let mut changed = spec.clone();
+            let mut part = slice.clone();
             change(&mut changed, &mut part);
             assert_eq!(key(&changed, &part) != base, matters, "change {index}");
         }
@@ -62,7 +63,7 @@ fn memo_keys_change_with_everything_that_matters_and_nothing_else() {
         bodies: &[],
         coverage: &Coverage::default(),
     };
-    let verify = memo_key(&spec, &node(3), known, whole);
+    let verify = memo_key(&spec, &node(3), roles(), &natives, whole);
     assert_eq!(verify, None, "a check is never remembered");
 }
 
@@ -71,8 +72,13 @@ fn a_writers_memo_key_follows_its_inputs() {
     let spec = spec();
     let natives = anthill_brief::natives();
     let key = |bodies: &[Digest], coverage: &Coverage| {
-        let known = (&**roles(), &natives);
-        memo_key(&spec, &node(2), known, MemoInput::Whole { bodies, coverage })
+        memo_key(
+            &spec,
+            &node(2),
+            roles(),
+            &natives,
+            MemoInput::Whole { bodies, coverage },
+        )
     };
     let whole = Coverage::whole(Listing {
         documents: vec![Document {
@@ -126,7 +132,7 @@ fn a_program_that_checks_is_part_of_the_memo_key_with_what_it_reads() {
         let roles = roles.with_files(ProgramFiles::new(files.into()));
         let mut spec = spec();
         spec.params.insert("length".to_owned(), json!(length));
-        memo_key(&spec, &node(1), (&roles, &natives), MemoInput::Item(&item)).expect("it is remembered")
+        memo_key(&spec, &node(1), &roles, &natives, MemoInput::Item(&item)).expect("it is remembered")
     };
     assert_eq!(key("exit 0", 1), key("exit 0", 1));
     assert_ne!(key("exit 0", 1), key("exit 1", 1));
@@ -160,7 +166,7 @@ fn work_with_tools_of_the_bundle_is_remembered_where_they_are_pure_and_the_same(
             bodies: &[],
             coverage: &Coverage::default(),
         };
-        memo_key(&spec(), &node(2), (&roles, &natives), whole)
+        memo_key(&spec(), &node(2), &roles, &natives, whole)
     };
     assert_eq!(key(EffectClass::Read, "one"), None);
     assert!(key(EffectClass::Pure, "one").is_some());

@@ -12,10 +12,8 @@ use super::*;
 /// wrote it.
 fn history(versions: &[(&str, Option<&str>)]) -> Vec<Arc<ArtifactVersion>> {
     let job_id = JobId::new(1, 1);
-    let (owner, by) = (
-        TaskId::derive(job_id, "write", None),
-        TaskId::derive(job_id, "edit", None),
-    );
+    let owner = TaskId::derive(job_id, "write", None);
+    let by = TaskId::derive(job_id, "edit", None);
     let mut parent = None;
     let chain = (1..).zip(versions).map(|(number, (body, base))| {
         let body = Digest::of(body.as_bytes());

@@ -53,17 +53,17 @@ impl Costing<'_> {
     /// What each node of a plan may cost.
     pub fn nodes(&self, plan: &Plan) -> Vec<NodeCost> {
         let costs = plan.iter().map(|node| {
-            let (tasks, tasks_guessed) = self.tasks((plan, node));
+            let (tasks, tasks_guessed) = self.tasks(plan, node);
             let role = node.role.as_ref().and_then(|name| self.roles.get(name));
             let (usual, most) = role.map_or((Amount::ZERO, Some(Amount::ZERO)), |role| {
                 let (runs, runs_max) = runs(node);
-                let usual = times(self.usual((plan, node), (role, tasks)), runs);
+                let usual = times(self.usual(plan, node, role, tasks), runs);
                 // Subtasks are bounded only by the node's budget.
                 let delegates = node
                     .roles()
                     .any(|name| !self.roles.bundle().delegates_of(name).is_empty());
                 let of_roles = node.roles().filter_map(|name| self.roles.get(name));
-                let mut each = of_roles.map(|role| self.most(node, (role, tasks)).filter(|_| !delegates));
+                let mut each = of_roles.map(|role| self.most(node, role, tasks).filter(|_| !delegates));
                 let most = each.try_fold(Amount::ZERO, |most, other| Some(most.plus(other?.minus(most))));
                 let most = most.map(|most| within_budget(times(most, runs_max), node));
                 (usual, most.map(|most| times(most, rounds_max(plan, node))))
@@ -84,7 +84,7 @@ impl Costing<'_> {
     }
 
     /// How many tasks a node has, and whether that is a guess.
-    fn tasks(&self, (plan, node): (&Plan, &PlanNode)) -> (u64, bool) {
+    fn tasks(&self, plan: &Plan, node: &PlanNode) -> (u64, bool) {
         if node.kind != NodeKind::Map {
             return (1, false);
         }
@@ -98,9 +98,10 @@ impl Costing<'_> {
         }
     }
 
-    fn usual(&self, (plan, node): (&Plan, &PlanNode), (role, tasks): (&ReadyRole, u64)) -> Amount {
+    fn usual(&self, plan: &Plan, node: &PlanNode, role: &ReadyRole, tasks: u64) -> Amount {
         let spec = self.spec;
-        let (to_read, answer) = (self.tokens_to_read(plan, node), self.answer_tokens());
+        let to_read = self.tokens_to_read(plan, node);
+        let answer = self.answer_tokens();
         let questions_per_task = match role.is_model() {
             false => 0,
             true if role.spec.tools.is_empty() => 1,
@@ -151,7 +152,7 @@ impl Costing<'_> {
             return self.documents_tokens().min(per_task_max);
         }
         let deps = plan.iter().filter(|other| node.deps.contains(&other.id));
-        let outputs: u64 = deps.map(|dep| self.tasks((plan, dep)).0).sum();
+        let outputs: u64 = deps.map(|dep| self.tasks(plan, dep).0).sum();
         (outputs * self.answer_tokens()).min(per_task_max)
     }
 
@@ -190,8 +191,9 @@ impl Costing<'_> {
         }
     }
 
-    fn most(&self, node: &PlanNode, (role, tasks): (&ReadyRole, u64)) -> Option<Amount> {
-        let (spec, limits) = (self.spec, &node.budget);
+    fn most(&self, node: &PlanNode, role: &ReadyRole, tasks: u64) -> Option<Amount> {
+        let spec = self.spec;
+        let limits = &node.budget;
         match role.spec.run {
             Run::Program(_) | Run::Worker(_)
                 if *spec.usual_model(Some(&role.spec)) != ModelName::default() =>
@@ -245,7 +247,8 @@ fn rounds_max(plan: &Plan, node: &PlanNode) -> u64 {
 fn runs(node: &PlanNode) -> (u64, u64) {
     match (&node.width, &node.debate) {
         (Some(width), _) => {
-            let (n, judges) = (u64::from(width.n), u64::from(width.select == Selector::Judge));
+            let n = u64::from(width.n);
+            let judges = u64::from(width.select == Selector::Judge);
             let first_wave = width.wave.map_or(n / 2 + 1, u64::from);
             let usual = match width.select {
                 Selector::All => n,
@@ -258,7 +261,8 @@ fn runs(node: &PlanNode) -> (u64, u64) {
         }
         (None, Some(debate)) if debate.form == Some(DebateForm::Collapsed) => (1, 1),
         (None, Some(debate)) => {
-            let (speakers, rounds) = (count(debate.with.len() + 1), u64::from(debate.rounds));
+            let speakers = count(debate.with.len() + 1);
+            let rounds = u64::from(debate.rounds);
             (speakers * rounds.min(2), speakers * rounds + 1)
         }
         (None, None) => (1, 1),

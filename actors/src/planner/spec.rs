@@ -141,7 +141,8 @@ pub fn is_advised(spec: &JobSpec, bundle: &Bundle) -> bool {
 
 /// The plans that the job may be carried out by, as far as they are known.
 fn plans(spec: &JobSpec, roles: &Roles) -> Vec<Plan> {
-    let (bundle, plans) = (roles.bundle(), &roles.bundle().plans);
+    let bundle = roles.bundle();
+    let plans = &roles.bundle().plans;
     let known: Vec<&Plan> = match &spec.shape {
         Shape::Plan => spec.plan.iter().collect(),
         Shape::Named(name) if !is_advised(spec, bundle) => plans.get(name).into_iter().collect(),
@@ -206,7 +207,8 @@ fn params(spec: &JobSpec, roles: &Roles) -> Result<(), UserError> {
     let Some(contract) = roles.params() else {
         return Ok(());
     };
-    let (schema, params) = (&contract.schema.schema, spec.all_params());
+    let schema = &contract.schema.schema;
+    let params = spec.all_params();
     if params.is_empty() && is_all_optional(schema) {
         return Ok(());
     }
@@ -368,7 +370,8 @@ fn tool_choice(spec: &JobSpec, roles: &Roles) -> Result<(), UserError> {
 fn routing(spec: &JobSpec) -> Result<(), UserError> {
     let models = &spec.routing.models;
     if models.len() > RoutingSpec::MODELS_MAX {
-        let (count, most) = (models.len(), RoutingSpec::MODELS_MAX);
+        let count = models.len();
+        let most = RoutingSpec::MODELS_MAX;
         return Err(refused(format!(
             "routing.models has {count} entries; at most {most} are allowed"
         )));

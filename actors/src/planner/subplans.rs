@@ -95,7 +95,8 @@ pub fn collapse(plan: &Plan) -> Plan {
 pub fn another_round(
     node: &PlanNode,
     bundle: &Bundle,
-    (taken, earlier): (BTreeSet<String>, Option<String>),
+    taken: BTreeSet<String>,
+    earlier: Option<String>,
 ) -> Option<(Vec<PlanNode>, PlanNode)> {
     let mut outside = node.clone();
     outside.deps.pop();

@@ -33,12 +33,12 @@ fn map_reduce_verify() -> Plan {
 }
 
 fn validated(plan: &Plan, spec: &JobSpec, documents: usize) -> Vec<String> {
-    let flaws = validate(plan, spec, (roles(), documents));
+    let flaws = validate(plan, spec, roles(), documents);
     flaws.into_iter().map(|flaw| flaw.message).collect()
 }
 
 fn found(spec: &JobSpec, documents: usize) -> Option<(Plan, String)> {
-    plan_of(spec, roles(), (documents, None))
+    plan_of(spec, roles(), documents, None)
 }
 
 fn reader(id: &str) -> PlanNode {
@@ -535,7 +535,7 @@ proptest! {
 #[test]
 fn a_learned_plan_decides_only_where_the_spec_leaves_it_open() {
     let author = |shape, learned| {
-        let found = plan_of(&shaped(shape), roles(), (5, learned));
+        let found = plan_of(&shaped(shape), roles(), 5, learned);
         found.map(|(_, author)| author).unwrap_or_default()
     };
     assert_eq!(author(Shape::Auto, None), "template:map_reduce_verify");

@@ -78,7 +78,7 @@ impl PlanFlaw {
 /// The budget is held against the least that the plan must cost (a step and an agent for each node that asks a
 /// model) only where a person wrote the plan and can write a smaller one. A template with too small a budget goes as
 /// far as it comes and ends in a partial result. `documents` bounds what is known to be there to read.
-pub fn validate(plan: &Plan, spec: &JobSpec, (roles, documents): (&Roles, usize)) -> Vec<PlanFlaw> {
+pub fn validate(plan: &Plan, spec: &JobSpec, roles: &Roles, documents: usize) -> Vec<PlanFlaw> {
     // Nobody writes the plan of a table.
     if spec.rows.is_some() {
         return Vec::new();
@@ -277,7 +277,8 @@ impl<'a> Check<'a> {
     }
 
     fn role(&mut self, node: &PlanNode) {
-        let (id, kind) = (quoted(&node.id), node.kind.as_str());
+        let id = quoted(&node.id);
+        let kind = node.kind.as_str();
         if node.kind == NodeKind::Tool {
             // It follows from what the node calls.
             return;
@@ -308,7 +309,8 @@ impl<'a> Check<'a> {
             ));
         };
         if !kinds_of(known.input).contains(&node.kind) {
-            let (input, fitting) = (known.input.words(), self.fitting(node.kind));
+            let input = known.input.words();
+            let fitting = self.fitting(node.kind);
             self.refuse(format!(
                 "{id} has role {role}, which works on {input}, but a node of kind `{kind}` takes {fitting}"
             ));
@@ -372,7 +374,8 @@ impl<'a> Check<'a> {
         let Some(role) = self.role_of(node).filter(|role| role.proposes) else {
             return;
         };
-        let (id, output) = (quoted(&node.id), quoted(&role.output));
+        let id = quoted(&node.id);
+        let output = quoted(&role.output);
         if !node.review {
             self.refuse_with(
                 "set `review = true`",

@@ -44,10 +44,8 @@ fn want(machine: &mut ProgramLoop, wanted: &Wanted) -> Reaction {
 
 /// Runs these requests, and returns what a restart finds.
 fn record(requests: &[Wanted]) -> Record {
-    let (mut machine, mut record) = (
-        ProgramLoop::new(task_id(), 0, Record::default()),
-        Record::default(),
-    );
+    let mut machine = ProgramLoop::new(task_id(), 0, Record::default());
+    let mut record = Record::default();
     for wanted in requests {
         let Reaction::Take(action) = want(&mut machine, wanted) else {
             panic!("nothing is on record");
@@ -166,7 +164,8 @@ fn a_write_without_a_step_keeps_its_id_wherever_it_is_asked_for() {
     let mut known = record(&[model("a"), write.clone()]);
     let id = known.answers.pop().and_then(|last| last.call).expect("a call").id;
     known.answers = record(&[model("a"), tool("step:2", "x", false)]).answers;
-    let (mut machine, mut other) = (restarted(known.clone()), restarted(known));
+    let mut machine = restarted(known.clone());
+    let mut other = restarted(known);
     assert!(stops(&want(&mut machine, &tool("step:1", "y", true))));
     let id_of = |reaction| match reaction {
         Reaction::Take(Action::Run(_, id)) => id,

@@ -9,10 +9,12 @@ pub(super) fn of(pieces: &[Piece], ranking: Ranking) -> String {
     // Other pieces are not passages, and their data may have any fields.
     let header_of = |piece| header(piece).filter(|_| ranking == Ranking::ByQuestion);
     let mut lines = Vec::new();
-    let (mut heading, mut shown) = (None, None);
+    let mut heading = None;
+    let mut shown = None;
     for (number, piece) in pieces.iter().enumerate() {
         if piece.heading.as_ref() != heading {
-            (heading, shown) = (piece.heading.as_ref(), None);
+            heading = piece.heading.as_ref();
+            shown = None;
             lines.extend(heading.map(|heading| format!("[under the heading: {heading}]")));
         }
         // The header of a short row may be shortened.

@@ -361,7 +361,8 @@ impl<'a> Draft<'a> {
     }
 
     pub(super) fn finish(self, settings: ModelSettings) -> ModelRequest {
-        let (mut first, data) = (self.first_turn().into_owned(), self.data());
+        let mut first = self.first_turn().into_owned();
+        let data = self.data();
         let opening = self.opening;
         let order = &opening.order;
         if self.folded > 0 {

@@ -27,7 +27,8 @@ const STANDING_NOTES: &str = "Earlier tasks made the mistakes below. Avoid mista
 /// The lines of the section, one for each signal that says something in words; empty where none does.
 pub(super) fn lines(order: &WorkOrder) -> String {
     let ways = ways(
-        (order.roles.bundle(), &order.role),
+        order.roles.bundle(),
+        &order.role,
         &order.signals.iter().collect::<Vec<_>>(),
     );
     let ways = ways
@@ -152,13 +153,13 @@ pub(super) fn action<'a>(signals: &'a [Exposure], schemas: &[String]) -> Option<
 }
 
 /// The way that is tried for each strategy that the bundle lists for a role, where a receipt has kept one.
-pub fn ways_of((bundle, role): (&Bundle, &ReadyRole), receipt: Option<&Receipt>) -> Map<String, Value> {
+pub fn ways_of(bundle: &Bundle, role: &ReadyRole, receipt: Option<&Receipt>) -> Map<String, Value> {
     let exposures = receipt.into_iter().flat_map(|receipt| &receipt.exposures);
     let kept: Vec<&Exposure> = exposures.filter(|exposure| exposure.kept).collect();
-    ways((bundle, role), &kept)
+    ways(bundle, role, &kept)
 }
 
-fn ways((bundle, role): (&Bundle, &ReadyRole), exposures: &[&Exposure]) -> Map<String, Value> {
+fn ways(bundle: &Bundle, role: &ReadyRole, exposures: &[&Exposure]) -> Map<String, Value> {
     let chosen = role.spec.strategies.iter().filter_map(|name| {
         let schema = bundle.schema_of(name);
         let advice = exposures

@@ -116,7 +116,7 @@ fn task(item: Option<Item>, outputs: Vec<Blob>) -> TaskView {
 
 fn order(role: &str, material: Material) -> WorkOrder {
     let ready = roles().get(role).expect("the bundle has the role");
-    WorkOrder::new(&spec(), (roles(), ready), material)
+    WorkOrder::new(&spec(), roles(), ready, material)
 }
 
 fn reading_of(path: &str, pages: Vec<Passage>) -> WorkOrder {
@@ -732,7 +732,7 @@ fn work_with_less_has_short_prompts_and_then_no_network() {
     let usual = WorkOrder {
         context_tokens_max: 1_000,
         tools: tools().into_iter().chain([weather]).collect(),
-        ..WorkOrder::new(&spec(), (&roles, reader), Material::default())
+        ..WorkOrder::new(&spec(), &roles, reader, Material::default())
     };
     for (level, tokens, tools) in [
         (Level::SmallModels, 1_000, 3),
@@ -766,7 +766,7 @@ fn a_role_of_a_few_words_has_all_that_it_needs() {
         }],
         ..Material::default()
     };
-    let page = page(&request(&WorkOrder::new(&spec(), (&roles, own), material), &[]));
+    let page = page(&request(&WorkOrder::new(&spec(), &roles, own, material), &[]));
     for part in [
         "{{ not a template }}",
         "How do ants find food?",

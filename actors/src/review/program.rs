@@ -35,11 +35,12 @@ const TRIES_MAX: u32 = 3;
 pub(super) async fn check(
     ports: &AgentPorts,
     author: &ReadyRole,
-    (program, input): (&Program, &CheckInput),
+    program: &Program,
+    input: &CheckInput,
     workspace: Option<Arc<dyn Workspace>>,
 ) -> Result<Verdict, AgentFailure> {
-    let (exit, said) = tried(|| Box::pin(run(ports, author, (program, input), workspace.clone()))).await?;
-    verdict(&exit, &said).map_err(|detail| failed((author, program), &detail))
+    let (exit, said) = tried(|| Box::pin(run(ports, author, program, input, workspace.clone()))).await?;
+    verdict(&exit, &said).map_err(|detail| failed(author, program, &detail))
 }
 
 /// Runs a program until it ends by itself, or has been killed from outside too often.
@@ -55,8 +56,9 @@ async fn tried<'a>(
     run().await
 }
 
-fn failed((author, program): (&ReadyRole, &Program), detail: &str) -> AgentFailure {
-    let (name, role) = (program.argv.join(" "), &author.name);
+fn failed(author: &ReadyRole, program: &Program, detail: &str) -> AgentFailure {
+    let name = program.argv.join(" ");
+    let role = &author.name;
     AgentFailure {
         reason: ReasonCode::ProgramFailed,
         detail: format!("the check `{name}` of the role `{role}` could not be evaluated: {detail}"),
@@ -68,20 +70,20 @@ fn failed((author, program): (&ReadyRole, &Program), detail: &str) -> AgentFailu
 async fn run(
     ports: &AgentPorts,
     author: &ReadyRole,
-    (program, input): (&Program, &CheckInput),
+    program: &Program,
+    input: &CheckInput,
     workspace: Option<Arc<dyn Workspace>>,
 ) -> Result<(Exit, Vec<u8>), AgentFailure> {
-    let failed = |detail: String| failed((author, program), &detail);
+    let failed = |detail: String| failed(author, program, &detail);
     let bytes = match (&input.work, program.speaks) {
         (Value::String(text), Speech::Text) => text.clone().into_bytes(),
         (work, Speech::Text) => work.to_string().into_bytes(),
         (_, Speech::Json) => serde_json::to_vec(input).map_err(|error| failed(error.to_string()))?,
     };
-    let (programs, files) = (Arc::clone(&ports.programs), Arc::clone(ports.roles.files()));
-    let (starting, variables) = (
-        program.clone(),
-        vec![(GOAL_VARIABLE.into(), input.task.goal.clone())],
-    );
+    let programs = Arc::clone(&ports.programs);
+    let files = Arc::clone(ports.roles.files());
+    let starting = program.clone();
+    let variables = vec![(GOAL_VARIABLE.into(), input.task.goal.clone())];
     let process = tokio::task::spawn_blocking(move || match workspace {
         Some(workspace) => workspace.start(&starting, &files, &variables),
         None => programs.start(&starting, &files, &variables),

@@ -28,7 +28,8 @@ pub(super) struct Proposal {
 /// Merges a proposal with the newest version of the artifact that it changes.
 pub(super) async fn merge(
     ports: &AgentPorts,
-    (proposed, change): (&Arc<ArtifactVersion>, &Change),
+    proposed: &Arc<ArtifactVersion>,
+    change: &Change,
 ) -> Result<Proposal, AgentFailure> {
     let artifact_id = ArtifactId::derive(change.owner, &proposed.name);
     let history = ports.blackboard.history(artifact_id).await;

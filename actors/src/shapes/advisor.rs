@@ -47,7 +47,8 @@ pub fn advise(candidates: &[Candidate], at_first: &str) -> Advice {
             .map(|one| of(one) * one.record.jobs)
             .sum::<f64>()
     };
-    let (jobs, estimated) = (sum(|_| 1.0), sum(|one| one.estimate));
+    let jobs = sum(|_| 1.0);
+    let estimated = sum(|one| one.estimate);
     // Estimates tend to be off by the same factor.
     let scale = if estimated > 0.0 {
         sum(|one| one.cost) / estimated
@@ -114,7 +115,8 @@ fn is_measured(candidate: &Candidate) -> bool {
 
 /// Returns the upper end of Wilson's interval, which widens slowly with the number of all jobs.
 fn success_at_most(record: TrackRecord, all_jobs: f64) -> f64 {
-    let (square, jobs) = (SUCCESS_DOUBT * (all_jobs + 2.0).ln(), record.jobs);
+    let square = SUCCESS_DOUBT * (all_jobs + 2.0).ln();
+    let jobs = record.jobs;
     let variance = record.successes * (jobs - record.successes).max(0.0) / jobs.max(f64::MIN_POSITIVE);
     (record.successes + square / 2.0 + (square * (variance + square / 4.0)).sqrt()) / (jobs + square)
 }

@@ -110,9 +110,11 @@ pub fn shortlist<'a>(
     let bits = similarities(cards, &needs.about).into_iter().map(f64::to_bits);
     let mut ranked: BinaryHeap<_> = bits.zip((0..).map(Reverse)).collect();
     let has_other_needs = !needs.tags.is_empty() || !needs.tools.is_empty();
-    let (mut list, mut best) = (Shortlist::default(), None);
+    let mut list = Shortlist::default();
+    let mut best = None;
     while let Some((bits, Reverse(place))) = ranked.pop() {
-        let (similarity, card): (_, &RoleCard) = (f64::from_bits(bits), &cards[place]);
+        let similarity = f64::from_bits(bits);
+        let card: &RoleCard = &cards[place];
         let is_out = list.admitted.len() == SHORTLIST_MAX
             || best.is_some_and(|best| similarity < best * SIMILAR_ENOUGH)
             || similarity == 0.0 && !has_other_needs;

@@ -63,7 +63,8 @@ pub fn groups(attempts: &[Attempt]) -> Vec<Vec<usize>> {
 
 /// Returns the next move of a node with `width`.
 pub fn of_width(width: &Width, attempts: &[Attempt]) -> Move {
-    let (groups, n) = (groups(attempts), width.n as usize);
+    let groups = groups(attempts);
+    let n = width.n as usize;
     let most = |given: Option<u32>| given.map_or(n / 2 + 1, |given| given as usize);
     let size = |rank: usize| groups.get(rank).map_or(0, Vec::len);
     let open = attempts

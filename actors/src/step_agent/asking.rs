@@ -73,11 +73,9 @@ impl AgentState {
         let deltas = self.deltas_of(step_id, &request);
         let span =
             debug_span!(parent: &self.arguments.span, "chat", %task_id, %step_id, model = %request.model);
-        let (gate, origin, recording) = (
-            ports.gate.clone(),
-            Arc::clone(&self.arguments.origin),
-            ports.recording.clone(),
-        );
+        let gate = ports.gate.clone();
+        let origin = Arc::clone(&self.arguments.origin);
+        let recording = ports.recording.clone();
         let call = self
             .calls
             .get(&step_id)
@@ -87,10 +85,11 @@ impl AgentState {
             request: Arc::clone(&request),
             full: call.worst,
             granted: call.lowered.unwrap_or(call.worst.amount),
-            step: self.step_of((step_id, call), &request.model),
+            step: self.step_of(step_id, call, &request.model),
             deltas,
         };
-        let (cache, is_summary) = (CacheSlot::of(&self.arguments, &request), request.hints.is_summary);
+        let cache = CacheSlot::of(&self.arguments, &request);
+        let is_summary = request.hints.is_summary;
         let replied = move |reply: Result<ModelReply, ModelError>| AgentMessage::Replied {
             step_id,
             reply: Box::new(reply.map(|reply| ModelReply { is_summary, ..reply })),
@@ -149,7 +148,7 @@ impl AgentState {
         self.say(AgentEvent::Asks(step_id))
     }
 
-    fn step_of(&self, (step_id, call): (StepId, &ModelCall), model: &ModelName) -> Step {
+    fn step_of(&self, step_id: StepId, call: &ModelCall, model: &ModelName) -> Step {
         let agent = self.myself.clone();
         Step {
             is_for_row: self.arguments.spec.rows.is_some(),
@@ -250,7 +249,7 @@ impl AgentState {
             return self.record_lost_call(step_id, &reply);
         }
         match self.advance(LoopInput::Replied(step_id, reply)) {
-            Some(LoopStep::Record(taken)) => self.keep((taken.step_id, taken.seq), &taken.outcome, None),
+            Some(LoopStep::Record(taken)) => self.keep(taken.step_id, taken.seq, &taken.outcome, None),
             _ => Ok(()),
         }
     }
@@ -277,7 +276,8 @@ pub(super) fn fallback_of(
 
 /// Returns the kind of a model call's step, and its reply as it is stored. `asked` is the body of its request.
 pub(super) fn stored_reply(
-    (request, asked): (&ModelRequest, Digest),
+    request: &ModelRequest,
+    asked: Digest,
     reply: &ModelReply,
     within: String,
 ) -> Result<(StepKind, Blob), ActorProcessingErr> {

@@ -24,14 +24,16 @@ pub(super) struct CacheSlot {
 impl CacheSlot {
     /// Returns the slot of a request, if its job uses the cache and its tenant may use the model.
     pub(super) fn of(arguments: &AgentArguments, request: &ModelRequest) -> Option<Self> {
-        let (ports, tenant) = (&arguments.ports, &arguments.spec.tenant);
+        let ports = &arguments.ports;
+        let tenant = &arguments.spec.tenant;
         let lifetime = arguments
             .spec
             .work
             .cache
             .filter(|lifetime| lifetime.0 > 0 && ports.gate.allows(tenant, &request.model))?;
         let asked = KeptRequest::body(request, None).ok()?;
-        let (sample, data) = (arguments.sample.to_le_bytes(), request.data.to_string());
+        let sample = arguments.sample.to_le_bytes();
+        let data = request.data.to_string();
         Some(Self {
             ports: ports.clone(),
             job_id: arguments.job_id,

@@ -40,7 +40,8 @@ impl AgentState {
     pub(super) fn take_tool(
         &mut self,
         step_id: StepId,
-        (call, call_id): (Arc<ToolCall>, ToolCallId),
+        call: Arc<ToolCall>,
+        call_id: ToolCallId,
     ) -> Result<(), ActorProcessingErr> {
         let ports = self.arguments.ports.clone();
         // A job that began with a tool of its own by this name goes on with it.
@@ -70,7 +71,8 @@ impl AgentState {
             return Ok(());
         }
         if is_offered && call.tool == POST_ARTIFACT {
-            let (craft, answer) = (Arc::clone(&self.arguments.craft), Answer::posted(step_id, &call));
+            let craft = Arc::clone(&self.arguments.craft);
+            let answer = Answer::posted(step_id, &call);
             self.spawn(span, async move {
                 ended(step_id, transcript::try_answer(&*craft, &ports, &answer).await)
             });
@@ -249,7 +251,8 @@ impl Caller {
                         None => Some(self.ports.executor.write_turn(&self.context).await),
                     }
                 };
-                let (gate, tool) = (&self.ports.gate, &intent.call.tool);
+                let gate = &self.ports.gate;
+                let tool = &intent.call.tool;
                 gate.write(&self.origin, tool, place, turn).await?
             } else {
                 turn.await
@@ -416,7 +419,8 @@ impl Caller {
 
 /// Has an agent's program run a call, and waits for its `done`.
 async fn run_in_program(agent: &ActorRef<Mail<AgentMessage>>, id: ToolCallId, call: ToolCall) -> StepEnd {
-    let ((outcome, done), args) = (oneshot::channel(), call.args);
+    let (outcome, done) = oneshot::channel();
+    let args = call.args;
     // An agent that has stopped drops the order, and this task with it.
     let _ = agent.send_message(Mail::own(AgentMessage::RunsStep(Box::new(StepOrder {
         id,

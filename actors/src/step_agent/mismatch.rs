@@ -56,8 +56,7 @@ impl AgentState {
         let now = self.arguments.ports.clock.now();
         let store = Arc::clone(&self.arguments.ports.store);
         self.spawn(self.arguments.span.clone(), async move {
-            let similar =
-                volatile::find_similar(Arc::clone(&store), (request.bytes(), now), candidates).await;
+            let similar = volatile::find_similar(Arc::clone(&store), request.bytes(), now, candidates).await;
             let difference = match expected {
                 None => "the request is not on record".to_owned(),
                 Some((seq, digest)) => {
@@ -152,7 +151,8 @@ fn difference(at: &str, old: &Value, new: &Value) -> String {
     if let Some((name, old, new)) = unequal {
         return difference(&format!("{at}/{name}"), old, new);
     }
-    let (old, new) = (old.to_string(), new.to_string());
+    let old = old.to_string();
+    let new = new.to_string();
     let common = old
         .chars()
         .zip(new.chars())

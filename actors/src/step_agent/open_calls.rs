@@ -157,10 +157,13 @@ impl AgentState {
         let outcome = Outcome::Replied(without_state(&call.request), Arc::clone(reply));
         let arrival = Some(call.arrival).filter(|arrival| *arrival != (seq, 0));
         self.keep_with(
-            (step_id, seq),
+            step_id,
+            seq,
             &outcome,
             None,
-            (call.mismatch.take(), arrival, call.within.clone()),
+            call.mismatch.take(),
+            arrival,
+            call.within.clone(),
         )?;
         Ok(Some(call))
     }

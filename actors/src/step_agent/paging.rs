@@ -28,7 +28,8 @@ pub(super) async fn page(
     else {
         return Ok(ToolOutput::failure("invalid arguments"));
     };
-    let (find, mut page) = (find.unwrap_or_default().to_ascii_lowercase(), String::new());
+    let find = find.unwrap_or_default().to_ascii_lowercase();
+    let mut page = String::new();
     for step in steps.iter().filter(|step| step.seq + 1 >= first.unwrap_or(1)) {
         let Some(text) = text_of(ports, step).await? else {
             continue;
@@ -65,8 +66,8 @@ async fn text_of(ports: &AgentPorts, step: &StepRecord) -> Result<Option<String>
     Ok(match &step.kind {
         StepKind::Tool { tool, .. } if tool == EXPAND => None,
         StepKind::Tool { tool, .. } => {
-            let (call, output): (ToolCall, ToolOutput) =
-                (body(ports, step.request).await?, body(ports, step.answer).await?);
+            let call: ToolCall = body(ports, step.request).await?;
+            let output: ToolOutput = body(ports, step.answer).await?;
             let note = output.note.map(|note| note + "\n").unwrap_or_default();
             Some(format!("{tool} {}\n{note}{}", call.args, output.text))
         }

@@ -122,7 +122,7 @@ impl CallTask<'_> {
         }
         let mut request = Arc::new(ModelRequest {
             raw: Some(raw.into()),
-            ..request_of(*question, (self.spec, ModelSettings::default()), &[])
+            ..request_of(*question, self.spec, ModelSettings::default(), &[])
         });
         let mut fallback = fallback_of(self.models, self.gate, self.spec, &request.model);
         loop {
@@ -164,7 +164,7 @@ impl CallTask<'_> {
         }
         Ok(Arc::new(ModelRequest {
             model: request.model.clone(),
-            ..request_of(question, (self.spec, ModelSettings::default()), &[])
+            ..request_of(question, self.spec, ModelSettings::default(), &[])
         }))
     }
 
@@ -298,7 +298,7 @@ impl CallTask<'_> {
             Some(stored) => stored,
             None => Blob::new(KeptRequest::body(request, None)?).into(),
         };
-        let (kind, answer) = stored_reply((request, asked.body.digest()), reply, String::new())?;
+        let (kind, answer) = stored_reply(request, asked.body.digest(), reply, String::new())?;
         let mut details = details_of(request, reply);
         if !asked.chains.is_empty() {
             details.get_or_insert_default().chains = asked.chains;

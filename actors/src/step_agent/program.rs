@@ -138,11 +138,10 @@ impl AgentState {
         let Some(mut process) = running.process.take() else {
             return;
         };
-        let (time_left, seconds) = (running.time_left, running.seconds_max);
-        let (gate, origin) = (
-            self.arguments.ports.gate.clone(),
-            Arc::clone(&self.arguments.origin),
-        );
+        let time_left = running.time_left;
+        let seconds = running.seconds_max;
+        let gate = self.arguments.ports.gate.clone();
+        let origin = Arc::clone(&self.arguments.origin);
         let span = self.arguments.span.clone();
         self.spawn(span, async move {
             let filtering = filtered(&mut *process, text);
@@ -168,7 +167,8 @@ impl AgentState {
     pub(super) fn on_filtered(
         &mut self,
         written: Vec<u8>,
-        (heard, complaint): (Heard, String),
+        heard: Heard,
+        complaint: String,
     ) -> Result<(), ActorProcessingErr> {
         let is_told_with_its_end =
             matches!(&heard, Heard::Ended(exit) if exit.code != Some(0) || exit.is_cut);
@@ -212,14 +212,13 @@ impl AgentState {
         let Some(mut process) = running.process.take() else {
             return Ok(());
         };
-        let (time_left, seconds) = (running.time_left, running.seconds_max);
+        let time_left = running.time_left;
+        let seconds = running.seconds_max;
         let is_first = running.inbox.is_none() && time_left == Duration::from_secs(u64::from(seconds));
         let silence_max = running.silence_max.filter(|silence| *silence < time_left);
         let clock = Arc::clone(&self.arguments.ports.clock);
-        let (gate, origin) = (
-            self.arguments.ports.gate.clone(),
-            Arc::clone(&self.arguments.origin),
-        );
+        let gate = self.arguments.ports.gate.clone();
+        let origin = Arc::clone(&self.arguments.origin);
         let span = self.arguments.span.clone();
         self.spawn(span, async move {
             let told = Told {
@@ -462,7 +461,7 @@ impl AgentState {
             Some(Action::Ask(request)) => self.take_ask(step_id, request),
             Some(Action::Run(call, call_id)) => match running.own.outcome.take() {
                 Some(output) => self.on_program_tool(step_id, &Arc::new(output)),
-                None => self.take_tool(step_id, (call, call_id)),
+                None => self.take_tool(step_id, call, call_id),
             },
             None => Ok(()),
         }
@@ -485,7 +484,7 @@ impl AgentState {
             Arc::make_mut(&mut recorded).is_repeat = true;
         }
         let outcome = Outcome::Returned(call, call_id, recorded);
-        self.keep((step_id, seq), &outcome, None)?;
+        self.keep(step_id, seq, &outcome, None)?;
         self.answer_when_durable(step_id, result(output));
         Ok(())
     }
@@ -523,9 +522,11 @@ impl AgentState {
         let Stage::Running(running) = &mut self.stage else {
             return;
         };
-        let (step_id, lessons) = (running.machine.next_id(), running.lessons.clone());
+        let step_id = running.machine.next_id();
+        let lessons = running.lessons.clone();
         let process = running.process.take();
-        let (craft, ports) = (Arc::clone(&self.arguments.craft), self.arguments.ports.clone());
+        let craft = Arc::clone(&self.arguments.craft);
+        let ports = self.arguments.ports.clone();
         let span = self.arguments.span.clone();
         self.spawn(span, async move {
             let work = Digest::of(value.to_string().as_bytes());
@@ -554,7 +555,8 @@ impl AgentState {
     pub(super) fn on_judged(
         &mut self,
         composed: Composed,
-        (process, work): (Option<Box<dyn Process>>, Digest),
+        process: Option<Box<dyn Process>>,
+        work: Digest,
     ) -> Result<(), ActorProcessingErr> {
         let violations = match composed {
             Ok(news) => return self.say_last(news),

@@ -107,7 +107,7 @@ impl AgentState {
         let role = self.arguments.origin.role.as_ref();
         let role = role.and_then(|name| self.arguments.ports.roles.get(name));
         let usual = role.map(|role| role.spec.settings.or(spec.work.settings()));
-        let mut request = request_of(question, (spec, usual.unwrap_or_default()), &running.states);
+        let mut request = request_of(question, spec, usual.unwrap_or_default(), &running.states);
         if let Some(schema) = request
             .answer_schema
             .as_ref()
@@ -144,7 +144,8 @@ pub(super) fn flaw_of(question: &Question, model: &ModelName, models: &dyn Model
 /// Returns a question as a request to the model of a job. `usual` are the settings for what it leaves open.
 pub(super) fn request_of(
     mut question: Question,
-    (spec, mut usual): (&JobSpec, ModelSettings),
+    spec: &JobSpec,
+    mut usual: ModelSettings,
     states: &[(Vec<RequestedCall>, ProviderState)],
 ) -> ModelRequest {
     let data = json!({ "kind": "question", "question": question.latest_prompt() });
@@ -155,7 +156,8 @@ pub(super) fn request_of(
         ..RequestHints::default()
     };
     if question.prompt.is_some() || !question.images.is_empty() {
-        let (text, images) = (question.prompt.unwrap_or_default(), question.images);
+        let text = question.prompt.unwrap_or_default();
+        let images = question.images;
         question.before.push(Earlier::Shown { text, images });
     }
     // A call that the role forces would be forced in every turn of the program's loop.

@@ -64,8 +64,10 @@ impl Actor for StepAgent {
             call_orders: None,
             stop_waiting: Some(stop_waiting),
         };
-        let (craft, ports) = (Arc::clone(&state.arguments.craft), state.arguments.ports.clone());
-        let (span, origin) = (state.arguments.span.clone(), Arc::clone(&state.arguments.origin));
+        let craft = Arc::clone(&state.arguments.craft);
+        let ports = state.arguments.ports.clone();
+        let span = state.arguments.span.clone();
+        let origin = Arc::clone(&state.arguments.origin);
         state.spawn(span, async move {
             let beginning = async {
                 if let Some(waiting) = craft.wait_for_worker(&ports, &origin) {
@@ -139,12 +141,12 @@ impl Actor for StepAgent {
                     written,
                     heard,
                     complaint,
-                } => state.on_filtered(written, (heard, complaint)).map(|()| None)?,
+                } => state.on_filtered(written, heard, complaint).map(|()| None)?,
                 AgentMessage::Judged {
                     composed,
                     process,
                     work,
-                } => state.on_judged(*composed, (process, work)).map(|()| None)?,
+                } => state.on_judged(*composed, process, work).map(|()| None)?,
                 AgentMessage::Compared(compared) => state.on_compared(*compared).map(|()| None)?,
                 AgentMessage::RunsStep(order) => state.on_runs_step(*order).map(|()| None)?,
                 AgentMessage::OutOfTime {
@@ -307,7 +309,7 @@ impl AgentState {
                 Err(failure) => self.say_last(AgentEvent::Failed { failure }),
             },
             LoopStep::Take(step_id, Action::Ask(request)) => self.take_ask(step_id, request),
-            LoopStep::Take(step_id, Action::Run(call, call_id)) => self.take_tool(step_id, (call, call_id)),
+            LoopStep::Take(step_id, Action::Run(call, call_id)) => self.take_tool(step_id, call, call_id),
             LoopStep::Record(taken) => self.record(*taken),
             LoopStep::Conclude(answer) => {
                 self.conclude(answer);
@@ -386,7 +388,8 @@ impl AgentState {
     }
 
     fn conclude(&mut self, answer: Answer) {
-        let (craft, ports) = (Arc::clone(&self.arguments.craft), self.arguments.ports.clone());
+        let craft = Arc::clone(&self.arguments.craft);
+        let ports = self.arguments.ports.clone();
         let span = self.arguments.span.clone();
         self.spawn(span, async move {
             let composed = match craft.compose(&ports, &answer).await {
@@ -410,7 +413,7 @@ impl AgentState {
             Next::Conclude(answer) => (None, Some(answer), None),
             Next::Stalled(seen) => (None, None, Some(stall::failure(seen))),
         };
-        self.keep((taken.step_id, taken.seq), &taken.outcome, next)?;
+        self.keep(taken.step_id, taken.seq, &taken.outcome, next)?;
         if let Some(answer) = answer_given {
             self.conclude(answer);
         }
@@ -423,7 +426,8 @@ impl AgentState {
     /// Tells the lead of a step that was taken, and of the next one where that is known.
     pub(super) fn keep(
         &mut self,
-        step: (StepId, u32),
+        step_id: StepId,
+        seq: u32,
         outcome: &Outcome,
         next: Option<Reservation>,
     ) -> Result<(), ActorProcessingErr> {
@@ -431,22 +435,25 @@ impl AgentState {
             Stage::Running(running) => running.mismatch.take(),
             Stage::Preparing | Stage::Working(_) => None,
         };
-        self.keep_with(step, outcome, next, (mismatch, None, String::new()))
+        self.keep_with(step_id, seq, outcome, next, mismatch, None, String::new())
     }
 
     /// The same, with how its request differs from the one that a restarted program was expected to repeat, when it arrived, and
     /// the steps that a model call was made within.
     pub(super) fn keep_with(
         &mut self,
-        (step_id, seq): (StepId, u32),
+        step_id: StepId,
+        seq: u32,
         outcome: &Outcome,
         next: Option<Reservation>,
-        (mismatch, arrival, within): (Option<String>, Option<(u32, u32)>, String),
+        mismatch: Option<String>,
+        arrival: Option<(u32, u32)>,
+        within: String,
     ) -> Result<(), ActorProcessingErr> {
         let (kind, request, answer, cost) = match outcome {
             Outcome::Replied(request, reply) => {
                 let asked = self.stored_request(request)?;
-                let (kind, answer) = stored_reply((request, asked.body.digest()), reply, within)?;
+                let (kind, answer) = stored_reply(request, asked.body.digest(), reply, within)?;
                 (kind, asked, answer, reply.cost)
             }
             Outcome::Returned(call, call_id, output) => {

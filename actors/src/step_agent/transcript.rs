@@ -80,7 +80,8 @@ impl Past {
 
 /// Reads the past of an agent back that asks like this.
 pub async fn replay(
-    (craft, ports): (&dyn Behavior, &AgentPorts),
+    craft: &dyn Behavior,
+    ports: &AgentPorts,
     past: &Past,
     prompts: Prompts,
 ) -> Result<Box<Replay<Prompts>>, AgentFailure> {

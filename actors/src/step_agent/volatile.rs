@@ -82,7 +82,8 @@ fn is_similar(recorded: &str, request: &str, now: Timestamp) -> bool {
 /// Returns the step of the only recorded request among these that is similar to `request`.
 pub(super) async fn find_similar(
     store: Arc<dyn Store>,
-    (request, now): (&[u8], Timestamp),
+    request: &[u8],
+    now: Timestamp,
     candidates: Vec<(u32, Digest)>,
 ) -> Option<u32> {
     let request = str::from_utf8(request).ok()?;

@@ -38,8 +38,10 @@ const SECONDS_MAX: u32 = 60;
 /// Prepares the one call of a role.
 pub(super) async fn start(
     ports: &AgentPorts,
-    (craft, role): (&WorkerBehavior, &Arc<ReadyRole>),
-    (name, material): (&str, &Material),
+    craft: &WorkerBehavior,
+    role: &Arc<ReadyRole>,
+    name: &str,
+    material: &Material,
 ) -> Result<Prepared, AgentFailure> {
     let task = &craft.task;
     let tool = ports.tools.iter().find(|tool| tool.name == name);
@@ -52,13 +54,13 @@ pub(super) async fn start(
     if task.spec.draft {
         fill_in_drafts(&task.node, &mut made);
     }
-    let args = arguments((&task.node, tool), &made, &task.spec.all_params().into());
+    let args = arguments(&task.node, tool, &made, &task.spec.all_params().into());
     let args = args.map_err(|detail| AgentFailure {
         reason: ReasonCode::ContractViolation,
         detail,
         concerns_job: false,
     })?;
-    let mut past = past(ports, (task, craft)).await?;
+    let mut past = past(ports, task, craft).await?;
     // A call whose outcome is unknown is made again. That is safe: only a read can end like that.
     past.answers
         .retain(|known| !matches!(known.answer, Answer::Result { unknown: true, .. }));
@@ -76,7 +78,7 @@ pub(super) async fn start(
     Ok(Prepared::Run(Box::new(StartedProgram {
         process: Box::new(OneCall::new(call, role.makes_data())),
         // The tool has its own limit, and this one is for the pauses.
-        begin: begin(ports, (task, role), (SECONDS_MAX, material)),
+        begin: begin(ports, task, role, SECONDS_MAX, material),
         inbox: None,
         text: None,
         silence_max: None,
@@ -123,7 +125,8 @@ fn fill_in_drafts(node: &PlanNode, made: &mut BTreeMap<String, Value>) {
 /// The arguments of a call: those that the plan holds, and those that it takes from elsewhere. One that is not there is
 /// left out, unless the tool requires it.
 fn arguments(
-    (node, tool): (&PlanNode, &ToolSpec),
+    node: &PlanNode,
+    tool: &ToolSpec,
     made: &BTreeMap<String, Value>,
     params: &Value,
 ) -> Result<Map<String, Value>, String> {

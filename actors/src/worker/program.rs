@@ -33,22 +33,27 @@ use crate::step_agent::{AgentPorts, Behavior as _, POST_ARTIFACT, Prepared, Star
 /// Starts the program of a role.
 pub(super) async fn start(
     ports: &AgentPorts,
-    (craft, role): (&WorkerBehavior, &Arc<ReadyRole>),
-    (program, material): (&Program, &Material),
+    craft: &WorkerBehavior,
+    role: &Arc<ReadyRole>,
+    program: &Program,
+    material: &Material,
 ) -> Result<Prepared, AgentFailure> {
     let task = &craft.task;
-    let past = past(ports, (task, craft)).await?;
+    let past = past(ports, task, craft).await?;
     let begin = Begin {
         effects: earlier_effects(ports, &task.effects).await?,
-        ..begin(ports, (task, role), (program.seconds_max, material))
+        ..begin(ports, task, role, program.seconds_max, material)
     };
-    let (programs, files) = (Arc::clone(&ports.programs), Arc::clone(ports.roles.files()));
-    let (starting, variables) = (program.clone(), variables(task));
+    let programs = Arc::clone(&ports.programs);
+    let files = Arc::clone(ports.roles.files());
+    let starting = program.clone();
+    let variables = variables(task);
     let process = tokio::task::spawn_blocking(move || programs.start(&starting, &files, &variables));
     let mut process = process
         .await
         .map_err(|error| AgentFailure::defect(error.to_string()))??;
-    let (mut text, mut inbox) = ((program.speaks == Speech::Text).then(|| text(material)), None);
+    let mut text = (program.speaks == Speech::Text).then(|| text(material));
+    let mut inbox = None;
     if program.may.network.has_endpoint() {
         let listener = Listener::of_program(process, text.take(), Arc::clone(&ports.clock));
         inbox = Some(listener.inbox());
@@ -69,8 +74,10 @@ pub(super) async fn start(
 /// Prepares the task for the worker that has leased it.
 pub(super) async fn hand_to_worker(
     ports: &AgentPorts,
-    (craft, role): (&WorkerBehavior, &Arc<ReadyRole>),
-    (seconds_max, material): (u32, &Material),
+    craft: &WorkerBehavior,
+    role: &Arc<ReadyRole>,
+    seconds_max: u32,
+    material: &Material,
 ) -> Result<Prepared, AgentFailure> {
     let task = &craft.task;
     let seconds_max = seconds_max.saturating_mul(2_u32.saturating_pow(task.time_pauses));
@@ -97,10 +104,10 @@ pub(super) async fn hand_to_worker(
         process: Box::new(listener),
         begin: Begin {
             effects: earlier_effects(ports, &task.effects).await?,
-            ..begin(ports, (task, role), (seconds_max, material))
+            ..begin(ports, task, role, seconds_max, material)
         },
         text: None,
-        past: past(ports, (task, craft)).await?,
+        past: past(ports, task, craft).await?,
         silence_max: None,
     })))
 }
@@ -140,8 +147,10 @@ fn text(material: &Material) -> String {
 /// What is told to a program that may run this long, in seconds.
 pub(super) fn begin(
     ports: &AgentPorts,
-    (task, role): (&WorkerTask, &ReadyRole),
-    (seconds_max, material): (u32, &Material),
+    task: &WorkerTask,
+    role: &ReadyRole,
+    seconds_max: u32,
+    material: &Material,
 ) -> Begin {
     let WorkerTask { spec, node, .. } = task;
     let tools = role.tools(&ports.tools).filter(|tool| tool.name != POST_ARTIFACT);
@@ -160,11 +169,11 @@ pub(super) fn begin(
                         .unwrap_or(&spec.goal),
                 )
             }),
-            ..begin_task((spec, node), role)
+            ..begin_task(spec, node, role)
         },
         input: input(material),
         lessons: lines_of(task.receipt.as_ref(), &ports.roles),
-        strategies: ways_of((ports.roles.bundle(), role), task.receipt.as_ref()),
+        strategies: ways_of(ports.roles.bundle(), role, task.receipt.as_ref()),
         rejected: {
             let refused = || task.refused.as_ref().map(|refused| &refused.violations);
             let last = task.past.rejected.last().or_else(refused);
@@ -189,7 +198,7 @@ pub(super) fn begin(
 }
 
 /// What a program is told of a task, but for its id and round.
-pub(crate) fn begin_task((spec, node): (&JobSpec, &PlanNode), role: &ReadyRole) -> BeginTask {
+pub(crate) fn begin_task(spec: &JobSpec, node: &PlanNode, role: &ReadyRole) -> BeginTask {
     BeginTask {
         id: String::new(),
         node: node.id.clone(),
@@ -231,7 +240,8 @@ struct Replayed {
 /// Reads back the steps of this round. A program of another round was told other things, and asks otherwise.
 pub(super) async fn past(
     ports: &AgentPorts,
-    (task, craft): (&WorkerTask, &WorkerBehavior),
+    task: &WorkerTask,
+    craft: &WorkerBehavior,
 ) -> Result<Record, AgentFailure> {
     let mut steps: Vec<_> = task
         .past
@@ -239,7 +249,8 @@ pub(super) async fn past(
         .iter()
         .filter(|step| step.round == round(task))
         .collect();
-    let (first_seq, mut answers) = (steps.first().map(|step| step.seq), Vec::new());
+    let first_seq = steps.first().map(|step| step.seq);
+    let mut answers = Vec::new();
     let mut paths = BTreeMap::new();
     steps.sort_by_key(|step| step.arrival());
     for step in steps {
@@ -267,7 +278,8 @@ pub(super) async fn past(
                 {
                     answers.remove(place);
                 }
-                let (tool, label) = (call.tool, call.call);
+                let tool = call.tool;
+                let label = call.call;
                 (result(&output), Some(RecordedCall { id, tool, label }))
             }
         };

@@ -36,7 +36,7 @@ impl Behavior for RelayBehavior {
             };
             Ok(Prepared::Run(Box::new(StartedProgram {
                 process: Box::new(Requests(vec![Word::Finish(Value::Null), Word::Tool(call)])),
-                begin: begin(ports, (task, &role), (SECONDS_MAX, &Material::default())),
+                begin: begin(ports, task, &role, SECONDS_MAX, &Material::default()),
                 inbox: None,
                 text: None,
                 silence_max: None,

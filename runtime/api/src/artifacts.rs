@@ -75,7 +75,7 @@ async fn diff(
     let permit = COMPARING.acquire().await;
     let comparing = tokio::task::spawn_blocking(move || {
         let _permit = permit;
-        compared((query.from, &older), (digest, &newer))
+        compared(query.from, &older, digest, &newer)
     });
     let told = comparing
         .await
@@ -97,7 +97,7 @@ fn comparable(body: Blob) -> Result<Blob, UserError> {
 }
 
 /// What differs between two bodies, as `diff -u` tells it; nothing where nothing does.
-fn compared((from, older): (Digest, &Blob), (to, newer): (Digest, &Blob)) -> String {
+fn compared(from: Digest, older: &Blob, to: Digest, newer: &Blob) -> String {
     let [older, newer] = [older, newer].map(|body| String::from_utf8_lossy(body.bytes()));
     let lines = TextDiff::configure()
         .timeout(DIFF_TIME)

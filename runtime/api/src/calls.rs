@@ -159,14 +159,14 @@ async fn show_approval(
     session: Session,
     InPath(at): InPath<ApprovalPath>,
 ) -> Result<Json<CallView>, Problem> {
-    show(&session, ("approval", at.approval_id.to_string())).await
+    show(&session, "approval", at.approval_id.to_string()).await
 }
 
 async fn show_effect(session: Session, InPath(at): InPath<CallPath>) -> Result<Json<CallView>, Problem> {
-    show(&session, ("effect", at.call_id.to_string())).await
+    show(&session, "effect", at.call_id.to_string()).await
 }
 
-async fn show(session: &Session, (noun, id): (&str, String)) -> Result<Json<CallView>, Problem> {
+async fn show(session: &Session, noun: &str, id: String) -> Result<Json<CallView>, Problem> {
     let missing = UserError::new(&codes::CALL_NOT_FOUND, format!("no such {noun} {id}"));
     let filter = CallFilter {
         id_prefix: Some(id),

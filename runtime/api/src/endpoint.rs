@@ -124,15 +124,17 @@ async fn respond(
     InBytes(body): InBytes,
 ) -> Response {
     let api = api_at(uri.path()).unwrap_or(ModelApi::Chat);
-    let called = call(&session, &endpoint, (api, &headers), (body, share)).await;
+    let called = call(&session, &endpoint, api, &headers, body, share).await;
     called.unwrap_or_else(|error| in_http(CallError::from(outwards(&error)).response(api)))
 }
 
 async fn call(
     session: &Session,
     endpoint: &Endpoint,
-    (api, headers): (ModelApi, &HeaderMap),
-    (body, share): (Bytes, BodyShare),
+    api: ModelApi,
+    headers: &HeaderMap,
+    body: Bytes,
+    share: BodyShare,
 ) -> Result<Response, UserError> {
     let header = |name| header(headers, name).map_err(|problem| problem.0);
     let mut call = anthill_endpoint::read(api, &body, endpoint.clock.now())?;
@@ -148,7 +150,8 @@ async fn call(
         .iter()
         .filter_map(|value| value.to_str().ok());
     call.request.betas = betas.collect::<Vec<_>>().join(",");
-    let (gateway, (events, deltas)) = (endpoint.gate.gateway(&session.caller)?, LiveEvents::new());
+    let gateway = endpoint.gate.gateway(&session.caller)?;
+    let (events, deltas) = LiveEvents::new();
     // The sink lives as long as the call, which may outlive this request.
     let deltas: DeltaSink = Arc::new(move |delta| {
         let _held = &share;
@@ -173,7 +176,7 @@ async fn call(
     } else {
         let prompt = anthill_endpoint::latest_prompt(&call.request);
         if let Some(kind) = header(LESSONS_HEADER)?.filter(|_| api.generates()) {
-            add_lessons(session, (kind, &prompt), &mut call.request).await?;
+            add_lessons(session, kind, &prompt, &mut call.request).await?;
         }
         let responder = call.responder();
         let plain = PlainCall {
@@ -208,7 +211,8 @@ async fn call(
 /// Appends the lessons for a prompt to a request's system prompt, and makes their receipt the id of its response.
 async fn add_lessons(
     session: &Session,
-    (kind, task): (&str, &str),
+    kind: &str,
+    task: &str,
     request: &mut RawRequest,
 ) -> Result<(), UserError> {
     let invalid = |error| {

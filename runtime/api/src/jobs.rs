@@ -325,7 +325,8 @@ async fn frames(
 ) -> Result<Json<Page<Frame>>, Problem> {
     let rows_max = length(query.limit, PAGE_ROWS_MAX)?;
     let mut next_seq = query.from.unwrap_or(1).max(1);
-    let (mut rows, mut bytes) = (Vec::new(), 0);
+    let mut rows = Vec::new();
+    let mut bytes = 0;
     while rows.len() < rows_max && bytes < FRAME_BYTES_MAX {
         let wanted = FRAMES_AT_ONCE.min(rows_max - rows.len());
         let read = session.colony.jobs.frames(at.job_id, next_seq, wanted).await?;

@@ -33,7 +33,8 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 fn lesson_routes() -> [Route; 5] {
-    let (developer, operator) = (Role::Developer, Role::Operator);
+    let developer = Role::Developer;
+    let operator = Role::Operator;
     [
         Route::post(
             "/v1/knowledge/recall",

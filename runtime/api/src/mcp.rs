@@ -43,7 +43,8 @@ pub(crate) fn routes() -> Vec<Route> {
 
 async fn respond(session: Session, Extension(server): Extension<McpServer>, request: Request) -> Response {
     let response = server(session.colony, request).await;
-    let (status, kind) = (response.status(), response.headers().get(CONTENT_TYPE));
+    let status = response.status();
+    let kind = response.headers().get(CONTENT_TYPE);
     if !status.is_client_error() || kind.is_some_and(|kind| kind == "application/json") {
         return response;
     }

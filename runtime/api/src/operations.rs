@@ -123,12 +123,12 @@ pub(crate) fn data_routes() -> Vec<Route> {
 async fn holds(session: Session, InQuery(query): InQuery<ListQuery>) -> Answer<Page<Hold>> {
     let rows = session.colony.holds.list().await?;
     part_of(rows, &query, |hold| {
-        place_of(hold.since, (hold.tenant.as_ref(), &hold.scope), &hold.by)
+        place_of(hold.since, hold.tenant.as_ref(), &hold.scope, &hold.by)
     })
 }
 
 /// Where something stands that was said of a part of the work: the oldest comes first.
-fn place_of(since: Timestamp, (tenant, scope): (Option<&TenantId>, &Scope), by: &str) -> String {
+fn place_of(since: Timestamp, tenant: Option<&TenantId>, scope: &Scope, by: &str) -> String {
     let tenant = tenant.map_or("", TenantId::as_str);
     format!("{:016x},{tenant},{scope},{by}", since.0)
 }
@@ -144,7 +144,7 @@ async fn lift(session: Session, InQuery(query): InQuery<ScopeQuery>) -> Result<(
 async fn levels(session: Session, InQuery(query): InQuery<ListQuery>) -> Answer<Page<Degradation>> {
     let rows = session.colony.holds.degraded().await?;
     part_of(rows, &query, |known| {
-        place_of(known.since, (known.tenant.as_ref(), &known.scope), &known.by)
+        place_of(known.since, known.tenant.as_ref(), &known.scope, &known.by)
     })
 }
 

@@ -180,7 +180,8 @@ fn in_value(value: &mut Value, paths: &[PrivatePath], origin: Origin) -> bool {
     match value {
         Value::String(text) => {
             if let Some(new) = changed(redacted(text, paths, origin)) {
-                (*text, has_changed) = (new, true);
+                *text = new;
+                has_changed = true;
             }
         }
         Value::Array(items) => {
@@ -210,7 +211,8 @@ fn in_inputs(inputs: &mut Value) -> bool {
         if let Some(Value::String(path)) = input.get_mut("path")
             && path.starts_with('/')
         {
-            (*path, has_changed) = (paths::last_component(path).to_owned(), true);
+            *path = paths::last_component(path).to_owned();
+            has_changed = true;
         }
     }
     has_changed

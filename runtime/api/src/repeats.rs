@@ -185,7 +185,7 @@ impl Drop for Claim {
 
 impl Claim {
     /// Claims the key in the store and runs the request, or returns the answer to an earlier one.
-    async fn run(self, (request, asked): (Request, Digest), next: Next) -> Response {
+    async fn run(self, request: Request, asked: Digest, next: Next) -> Response {
         let path = request.uri().path();
         let mut interrupted = None;
         if AT_MOST_ONCE.iter().any(|end| path.ends_with(end)) {
@@ -194,7 +194,7 @@ impl Claim {
         let claiming = self.shared.given.claim(self.key.clone(), interrupted.clone());
         match claiming.await {
             Ok(KeyClaim::Granted) => {}
-            Ok(KeyClaim::InFlight) => return busy((StatusCode::CONFLICT, IN_FLIGHT)),
+            Ok(KeyClaim::InFlight) => return busy(StatusCode::CONFLICT, IN_FLIGHT),
             Ok(KeyClaim::Answered(given)) if given.asked == asked => return told_again(given),
             Ok(KeyClaim::Answered(_)) => {
                 let message = "this idempotency key was already used for a different request";
@@ -279,14 +279,15 @@ pub(crate) async fn once(session: Session, mut request: Request, next: Next) -> 
     };
     let claim = match repeats.claim(RequestKey::of(&session.caller, &key)?) {
         Ok(claim) => claim,
-        Err(refusal) => return Ok(busy(refusal)),
+        Err((status, reason)) => return Ok(busy(status, reason)),
     };
-    let running = claim.run(hashed(request).await?, next);
+    let (request, digest) = hashed(request).await?;
+    let running = claim.run(request, digest, next);
     Ok(repeats.carry_out(running).await?)
 }
 
 /// The response to a request that may be retried soon.
-fn busy((status, reason): (StatusCode, &str)) -> Response {
+fn busy(status: StatusCode, reason: &str) -> Response {
     Problem(UserError::new(&codes::SERVER_BUSY, reason)).with_status(status)
 }
 

@@ -94,7 +94,7 @@ impl Route {
         summary: &'static str,
         handler: H,
     ) -> Self {
-        Self::new((Method::GET, path), least, summary, routing::get(handler))
+        Self::new(Method::GET, path, least, summary, routing::get(handler))
     }
 
     /// A route that changes something.
@@ -104,7 +104,7 @@ impl Route {
         summary: &'static str,
         handler: H,
     ) -> Self {
-        Self::new((Method::POST, path), least, summary, routing::post(handler))
+        Self::new(Method::POST, path, least, summary, routing::post(handler))
     }
 
     /// A route that removes something.
@@ -114,11 +114,12 @@ impl Route {
         summary: &'static str,
         handler: H,
     ) -> Self {
-        Self::new((Method::DELETE, path), least, summary, routing::delete(handler))
+        Self::new(Method::DELETE, path, least, summary, routing::delete(handler))
     }
 
     fn new(
-        (method, path): (Method, &'static str),
+        method: Method,
+        path: &'static str,
         least: Role,
         summary: &'static str,
         serve: MethodRouter,
@@ -290,7 +291,8 @@ fn in_query(object: &Schema) -> Vec<Value> {
     let fields = object.get("properties").and_then(Value::as_object);
     let mut parameters = Vec::new();
     for (name, schema) in fields.into_iter().flatten() {
-        let (required, schema) = (is_required(name), without_null(schema));
+        let required = is_required(name);
+        let schema = without_null(schema);
         parameters.push(json!({ "name": name, "in": "query", "required": required, "schema": schema }));
     }
     parameters

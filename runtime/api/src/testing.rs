@@ -162,7 +162,8 @@ impl OneJob {
 
 /// Returns a refund in the job's ledger; one that waits has a request for approval.
 pub(crate) fn call(position: u8, state: CallState) -> CallView {
-    let (id, digest) = ([position; 16], Digest::of(b"a call"));
+    let id = [position; 16];
+    let digest = Digest::of(b"a call");
     let terms = json!({ "binding": digest, "quorum": 1, "approvers": [], "expires_at": 9 });
     let approval = json!({ "approval_id": ApprovalId::from_bytes(id), "terms": terms, "approved_by": [] });
     let call = json!({

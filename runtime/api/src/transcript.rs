@@ -110,7 +110,8 @@ impl<'a> StepReader<'a> {
 
     /// Returns a step for people to read.
     pub async fn step(&mut self, step: StepRow) -> Result<TranscriptStep, UserError> {
-        let (mut parts, answer) = (Parts::default(), self.body::<Value>(step.answer).await?);
+        let mut parts = Parts::default();
+        let answer = self.body::<Value>(step.answer).await?;
         let title = match &step.kind {
             StepKind::Model { model, .. } => {
                 let request = self.request(step.request).await?;

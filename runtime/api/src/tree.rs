@@ -76,7 +76,8 @@ impl Tree {
         job_id: JobId,
         query: &TreeQuery,
     ) -> Result<Self, UserError> {
-        let (mut tree, mut from) = (Self::default(), 0);
+        let mut tree = Self::default();
+        let mut from = 0;
         loop {
             let tasks = jobs.tasks_at(job_id, from..from + READ_TASKS).await?;
             from += READ_TASKS;

@@ -62,7 +62,8 @@ pub(crate) async fn read(jobs: &dyn JobReads) -> Result<Vec<TrendPeriod>, UserEr
         rows_max: JOBS_MAX,
         ..JobFilter::default()
     };
-    let (mut scored, mut left) = (Vec::new(), TASKS_MAX);
+    let mut scored = Vec::new();
+    let mut left = TASKS_MAX;
     for job in jobs.list(filter).await? {
         if left > 0
             && job

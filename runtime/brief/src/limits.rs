@@ -20,7 +20,8 @@ pub struct Limits {
 impl Limits {
     /// Those of a job; the usual ones where it says nothing.
     pub fn of(spec: &JobSpec) -> Self {
-        let (params, usual) = (spec.all_params(), Self::default());
+        let params = spec.all_params();
+        let usual = Self::default();
         let limit = |name: &str, usual: u32| {
             let limit = params.get(name).and_then(Value::as_u64);
             limit.and_then(|limit| u32::try_from(limit).ok()).unwrap_or(usual)

@@ -60,7 +60,8 @@ impl Check for Quotes {
         let mut quotes = Vec::new();
         gather(&body, "", &mut quotes);
         let about = document.map(|document| document.path.as_str());
-        let (mut verdict, mut standing) = (Verdict::default(), 0);
+        let mut verdict = Verdict::default();
+        let mut standing = 0;
         for quoted in &quotes {
             match flaw(quoted, about, sources)? {
                 None => standing += 1,

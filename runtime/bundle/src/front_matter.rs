@@ -165,7 +165,8 @@ pub struct Own {
 impl Own {
     /// What is wrong with the models that are named, and what to do about it.
     pub(crate) fn flaw_of_models(&self) -> Option<(String, &'static str)> {
-        let (models, most) = (&self.models, RoutingSpec::MODELS_MAX);
+        let models = &self.models;
+        let most = RoutingSpec::MODELS_MAX;
         let is_native = matches!(self.run, Some(RunText(Run::Native(_))));
         if !models.is_empty() && (is_native || self.output.as_deref() == Some(OPINION)) {
             let message =

@@ -187,7 +187,7 @@ impl Roles {
             add(&mut environment, name, role)?;
             ready.insert(
                 name.clone(),
-                Arc::new(ReadyRole::new(name, role, (contract, &bundle), version)),
+                Arc::new(ReadyRole::new(name, role, contract, &bundle, version)),
             );
         }
         add(&mut environment, PLANNER, &planner(version))?;
@@ -282,8 +282,9 @@ impl Roles {
             .filter(|tool| !self.bundle.tools.contains_key(&tool.name));
         for tool in others {
             if tool.only_reads() {
-                let (name, role) = (role_of_tool(&tool.name), Arc::new(calling(tool)));
-                let ready = ReadyRole::new(&name, &role, (None, &self.bundle), self.version);
+                let name = role_of_tool(&tool.name);
+                let role = Arc::new(calling(tool));
+                let ready = ReadyRole::new(&name, &role, None, &self.bundle, self.version);
                 self.ready.insert(name, Arc::new(ready));
             }
             self.tools.insert(tool.name.clone(), tool.clone());
@@ -371,7 +372,8 @@ impl Roles {
             Arc::new(ReadyRole::new(
                 PLANNER,
                 &Arc::new(planner(self.version)),
-                (contract, &self.bundle),
+                contract,
+                &self.bundle,
                 self.version,
             ))
         })
@@ -488,7 +490,8 @@ impl ReadyRole {
     fn new(
         name: &str,
         role: &Arc<RoleSpec>,
-        (contract, bundle): (Option<Contract>, &Bundle),
+        contract: Option<Contract>,
+        bundle: &Bundle,
         version: PromptVersion,
     ) -> Self {
         let words = serde_json::to_vec(&**role).unwrap_or_default();

@@ -122,7 +122,8 @@ impl Middle {
         let count = values.len();
         // Each value lies below the true middle or above it, as a coin falls.
         let mut chance = (0..count).fold(1.0_f64, |chance, _| chance / 2.0);
-        let (mut left_out, mut beyond) = (0, chance);
+        let mut left_out = 0;
+        let mut beyond = chance;
         loop {
             chance *= (count - left_out) as f64 / (left_out + 1) as f64;
             beyond += chance;
@@ -166,14 +167,15 @@ impl Rig {
 
     /// A node whose jobs read this many documents, which are made up.
     async fn with_documents(parent: &Path, name: &str, documents: usize) -> Result<Self, UserError> {
-        Self::with_models(parent, name, (documents, ModelsConfig::default())).await
+        Self::with_models(parent, name, documents, ModelsConfig::default()).await
     }
 
     /// The same with these models.
     async fn with_models(
         parent: &Path,
         name: &str,
-        (documents, models): (usize, ModelsConfig),
+        documents: usize,
+        models: ModelsConfig,
     ) -> Result<Self, UserError> {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
         let dir = parent.join(format!("anthill-bench-{name}-{:x}", random()));

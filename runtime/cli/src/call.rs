@@ -124,7 +124,8 @@ impl Call {
         let first = words.split(' ').next().unwrap_or_default();
         let options = Some(&*self.options).filter(|_| !WITHOUT_OPTIONS.contains(&first));
         let server = Some(&*self.server).filter(|_| takes_server(words));
-        let (options, server) = (options.unwrap_or_default(), server.unwrap_or_default());
+        let options = options.unwrap_or_default();
+        let server = server.unwrap_or_default();
         format!("{} {words}{options}{server}", self.program)
     }
 

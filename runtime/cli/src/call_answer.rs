@@ -31,7 +31,8 @@ impl CallAnswer {
 
     /// Describes what the answer did to the call, and what happens next.
     pub(crate) fn outcome(&self, row: &CallRow, call: &Call) -> String {
-        let (tool, job_id) = (&row.tool, row.job_id);
+        let tool = &row.tool;
+        let job_id = row.job_id;
         let answered = match self {
             Self::Approval(_, Verdict::Deny(_)) => {
                 return format!("`{tool}` is denied; {job_id} continues, and its agent is told why");

@@ -1142,7 +1142,7 @@ pub fn perform(arguments: Arguments, console: &mut Console) -> Result<u8, Failur
         Command::Tenant(command) => tenant::perform(&common, command, console),
         Command::Node(command) => node::perform(&common, command, console),
         Command::Audit(AuditCommand::List { limit, before }) => {
-            audit::list(&common, (before, limit as usize), console)
+            audit::list(&common, before, limit as usize, console)
         }
         Command::Audit(AuditCommand::Calls(arguments)) => audit::calls::list(&common, &arguments, console),
         Command::Audit(AuditCommand::Verify { job }) => audit::verify(&common, job.as_deref(), console),

@@ -239,7 +239,8 @@ impl Workplace {
     pub(crate) async fn addressed(
         &self,
         mut spec: JobSpec,
-        (bundle, data_dir): (&Bundle, &Path),
+        bundle: &Bundle,
+        data_dir: &Path,
     ) -> Result<JobSpec, UserError> {
         if spec.rows.is_some() {
             // The node makes the plan from its own version of the bundle.

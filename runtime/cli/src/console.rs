@@ -96,7 +96,8 @@ impl Console {
 
     /// Prints a line that begins in a colour, an escape sequence of this program's own.
     pub fn coloured(&mut self, colour: &str, begin: &str, rest: &str) -> Result<(), Failure> {
-        let (begin, rest) = (words::harmless(begin), words::harmless(rest));
+        let begin = words::harmless(begin);
+        let rest = words::harmless(rest);
         Ok(writeln!(self.out, "{colour}{begin}\u{1b}[0m{rest}")?)
     }
 

@@ -273,7 +273,8 @@ fn of_agent(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
         serde_json::from_value(spec).map_err(|error| UserError::new(&codes::DEFECT, error))?;
     spec.bundle = Some(BundleRef::Folder(path.to_owned()));
     if flags.workspace.is_some() {
-        (spec.budget.steps, spec.work.steps_per_task_max) = (Some(WORKSPACE_STEPS.0), WORKSPACE_STEPS.1);
+        spec.budget.steps = Some(WORKSPACE_STEPS.0);
+        spec.work.steps_per_task_max = WORKSPACE_STEPS.1;
     }
     ready(spec, (Path::new(""), "the command line"), flags)
 }
@@ -367,7 +368,7 @@ pub fn ready(
     let spec = Arc::unwrap_or_clone(with_rows_plan(Arc::new(spec), roles.bundle())?);
     validate_spec(&spec, &roles)?;
     if let Some(reason) = spec.plan.iter().find_map(|plan| {
-        let wrong = validate(plan, &spec, (&roles, DOCUMENTS));
+        let wrong = validate(plan, &spec, &roles, DOCUMENTS);
         wrong.into_iter().next()
     }) {
         let message = format!("{name}: invalid plan: {reason}");

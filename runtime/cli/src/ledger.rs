@@ -59,7 +59,8 @@ pub(crate) async fn read(
     mut filter: CallFilter,
     keep: impl Fn(&CallRow) -> bool,
 ) -> Result<Vec<CallView>, UserError> {
-    let (mut calls, rows_max) = (Vec::new(), filter.rows_max);
+    let mut calls = Vec::new();
+    let rows_max = filter.rows_max;
     while calls.len() < rows_max {
         filter.rows_max = PAGE_ROWS.min(rows_max - calls.len());
         let page = jobs.calls(filter.clone()).await?;

@@ -129,7 +129,8 @@ fn perform(arguments: Vec<OsString>) -> (Result<u8, Failure>, (bool, Call)) {
     let typed = Call::typed(&arguments);
     match commands::Invocation::parse(arguments) {
         Ok(arguments) => {
-            let (json, call) = (arguments.common.json, arguments.common.call());
+            let json = arguments.common.json;
+            let call = arguments.common.call();
             let mut console = Console::standard(json);
             let is_unconfigured =
                 arguments.common.config.is_none() && arguments.common.named_server().is_none();

@@ -98,7 +98,8 @@ impl Outputs {
 
     /// Where a new job writes: to the folder that was named, else to the first one of its name that nothing else needs.
     pub fn of_new(&self, asked: (&JobSpec, &Bundle), out: Option<PathBuf>) -> Result<Target, UserError> {
-        Ok(self.read()?.of_new(asked, out))
+        let (spec, bundle) = asked;
+        Ok(self.read()?.of_new(spec, bundle, out))
     }
 
     /// Where a job writes that goes on: to the folder that was named now, else to that in which it began.
@@ -108,7 +109,8 @@ impl Outputs {
         asked: (&JobSpec, &Bundle),
         out: Option<PathBuf>,
     ) -> Result<Target, UserError> {
-        Ok(self.read()?.of_known(job_id, asked, out))
+        let (spec, bundle) = asked;
+        Ok(self.read()?.of_known(job_id, spec, bundle, out))
     }
 
     /// Files in a folder that are as a job has written them.
@@ -187,12 +189,11 @@ struct Record {
 
 impl Record {
     /// Where a new job writes: to the folder that was named, else to the first one of its name that nothing else needs.
-    fn of_new(&self, asked: (&JobSpec, &Bundle), out: Option<PathBuf>) -> Target {
-        let (spec, bundle) = asked;
+    fn of_new(&self, spec: &JobSpec, bundle: &Bundle, out: Option<PathBuf>) -> Target {
         let mut target = Target {
             folder: PathBuf::new(),
-            question: question(asked, |path| record::seen_from(&self.data_dir, &path)),
-            asked: self.asked(asked),
+            question: question(spec, bundle, |path| record::seen_from(&self.data_dir, &path)),
+            asked: self.asked(spec, bundle),
             goal: spec.goal.clone(),
             inputs: spec.inputs.iter().map(|input| input.path.clone()).collect(),
             names: results::names(spec, bundle),
@@ -203,7 +204,7 @@ impl Record {
     }
 
     /// Where a job writes that goes on: to the folder that was named now, else to that in which it began.
-    fn of_known(&self, job_id: JobId, (spec, bundle): (&JobSpec, &Bundle), out: Option<PathBuf>) -> Target {
+    fn of_known(&self, job_id: JobId, spec: &JobSpec, bundle: &Bundle, out: Option<PathBuf>) -> Target {
         let begun = self.folders.iter().rev().find_map(|folder| {
             let (_, question) = folder.jobs.iter().find(|(job, _)| *job == job_id)?;
             Some((folder, *question))
@@ -213,7 +214,7 @@ impl Record {
         let mut target = Target {
             folder: PathBuf::new(),
             question,
-            asked: self.asked((spec, bundle)),
+            asked: self.asked(spec, bundle),
             goal: String::new(),
             inputs: Vec::new(),
             names: results::names(spec, bundle),
@@ -310,9 +311,9 @@ impl Record {
     }
 
     /// What a job of this data directory asks, as no job of another one does.
-    fn asked(&self, asked: (&JobSpec, &Bundle)) -> Digest {
+    fn asked(&self, spec: &JobSpec, bundle: &Bundle) -> Digest {
         let here = self.data_dir.as_os_str().as_encoded_bytes();
-        Digest::of_parts([question(asked, |path| path).as_bytes().as_slice(), here])
+        Digest::of_parts([question(spec, bundle, |path| path).as_bytes().as_slice(), here])
     }
 
     fn entry(&self, folder: &Path) -> Option<&Folder> {
@@ -360,7 +361,7 @@ impl Record {
             Some((_, question)) if question.is_none_or(|of| of == target.question) => Ok(()),
             Some(_) => refused("it is the result of another job"),
             // The data directory that knew of it is gone; what stands there shows whose it is.
-            None if report::vouches(&target.folder, (name, content), target.asked) => Ok(()),
+            None if report::vouches(&target.folder, name, content, target.asked) => Ok(()),
             None if results::BRIEF_NAMES.contains(&name) && target.is_answered() => Ok(()),
             None => refused("it was not written by a job in this data directory, or has been modified since"),
         }
@@ -369,7 +370,7 @@ impl Record {
 
 /// Jobs ask the same where goal and inputs are the same. Where inputs count as they are seen from the data directory, a
 /// folder that moves with it stays what it was. Another author's bundle may do anything, and by its params alone.
-fn question((spec, bundle): (&JobSpec, &Bundle), seen: impl Fn(PathBuf) -> PathBuf) -> Digest {
+fn question(spec: &JobSpec, bundle: &Bundle, seen: impl Fn(PathBuf) -> PathBuf) -> Digest {
     let mut parts = vec![spec.goal.clone().into_bytes()];
     for input in &spec.inputs {
         parts.push(seen(real(&input.path)).into_os_string().into_encoded_bytes());

@@ -107,7 +107,8 @@ impl<'a> Session<'a> {
     /// `configure` returns the node's configuration and may reject the job, before the directory is touched; a daemon needs neither.
     pub(crate) async fn open(
         setting: &Setting,
-        (audience, console): (Audience, &'a mut Console),
+        audience: Audience,
+        console: &'a mut Console,
         configure: impl FnOnce() -> Result<Config, UserError>,
     ) -> Result<Self, Failure> {
         let view = View::new(audience, setting.bars.clone());
@@ -168,7 +169,7 @@ impl<'a> Session<'a> {
             let bundle = Bundle::clone(bundles::of_job(&spec)?.bundle());
             let spec = self
                 .place
-                .addressed(spec, (&bundle, self.outputs.data_dir()))
+                .addressed(spec, &bundle, self.outputs.data_dir())
                 .await?;
             let job_id = self.place.control.submit(Submission { spec, key: None }).await?;
             self.record_policy(job_id).await.map(|()| job_id)
@@ -196,7 +197,7 @@ impl<'a> Session<'a> {
                 }
             }
             None if row.status.is_terminal() => Ok(()),
-            None => watching::summary(jobs, (&row, &self.call), None)
+            None => watching::summary(jobs, &row, &self.call, None)
                 .await?
                 .print(self.console),
         };
@@ -209,9 +210,11 @@ impl<'a> Session<'a> {
         let bundle = Bundle::clone(bundles::of_job(&spec)?.bundle());
         let (target, folder) = self.prepare((&spec, &bundle), out).await?;
         self.view.prelude("listing files");
-        let here = (&bundle, self.outputs.data_dir());
         let submission = Submission {
-            spec: self.place.addressed(spec, here).await?,
+            spec: self
+                .place
+                .addressed(spec, &bundle, self.outputs.data_dir())
+                .await?,
             // The answer of a daemon may be lost on its way; asked again under this name, it starts no second job.
             key: match self.place.node() {
                 Some(_) => None,
@@ -248,7 +251,8 @@ impl<'a> Session<'a> {
     /// Runs a fork and returns the exit code. `comparison` is set once it has stopped, however that was.
     pub(crate) async fn fork(
         mut self,
-        (parent, request): (JobId, ForkRequest),
+        parent: JobId,
+        request: ForkRequest,
         out: Option<PathBuf>,
         comparison: &mut Option<Comparison>,
     ) -> Result<u8, Failure> {
@@ -296,7 +300,7 @@ impl<'a> Session<'a> {
         if is_over {
             return self.refuse(has_ended(&row)).await;
         }
-        watching::show_past(&*self.place.jobs, &mut self.view, (job_id, row.seq)).await?;
+        watching::show_past(&*self.place.jobs, &mut self.view, job_id, row.seq).await?;
         self.record_policy(job_id).await?;
         let control = &self.place.control;
         let resumed = match how {
@@ -344,7 +348,7 @@ impl<'a> Session<'a> {
     /// Undoes the writes of a job that has ended, and returns the exit code.
     pub(crate) async fn compensate(mut self, job_id: JobId) -> Result<u8, Failure> {
         let seq = self.row(job_id).await?.seq;
-        watching::show_past(&*self.place.jobs, &mut self.view, (job_id, seq)).await?;
+        watching::show_past(&*self.place.jobs, &mut self.view, job_id, seq).await?;
         self.record_policy(job_id).await?;
         if let Err(problem) = self.place.control.compensate(job_id).await {
             return self.refuse(problem).await;
@@ -356,7 +360,7 @@ impl<'a> Session<'a> {
         let exit = if row.status.is_terminal() {
             compensating::report(jobs, &row, self.console).await
         } else {
-            let summary = watching::summary(jobs, (&row, &self.call), None).await?;
+            let summary = watching::summary(jobs, &row, &self.call, None).await?;
             summary.print(self.console).and_then(|()| verdict(&row))
         };
         self.place.close().await?;
@@ -409,9 +413,11 @@ impl<'a> Session<'a> {
         files.extend(items::file(&*self.place.jobs, row, body.bytes(), &skipped).await?);
         let effects = Effects::read(&*self.place.jobs, row).await?;
         files.push(report::of(
-            (row, &effects),
+            row,
+            &effects,
             spec.bundle.as_ref(),
-            (target.asked, &export::contents(&files)),
+            target.asked,
+            &export::contents(&files),
         )?);
         // The other files keep their positions in the summary.
         files.sort_by_key(|(name, _)| *name == results::items_name(&row.name));
@@ -488,7 +494,7 @@ impl<'a> Session<'a> {
             node: node.clone(),
             hint: format!("stopping; resume with: {resume}; interrupt again to kill"),
         });
-        watching::until_end((&mut self.view, &mut *self.console), updates, stop).await
+        watching::until_end(&mut self.view, &mut *self.console, updates, stop).await
     }
 
     /// Whether a job has ended well and its process could not say so any more.
@@ -512,7 +518,7 @@ impl<'a> Session<'a> {
             Ok(result) => (result, None),
             Err(failure) => (None, Some(failure)),
         };
-        let mut summary = watching::summary(&*self.place.jobs, (row, &self.call), result).await?;
+        let mut summary = watching::summary(&*self.place.jobs, row, &self.call, result).await?;
         summary.curve = watching::curve(&*self.place.jobs, row).await;
         (summary.lessons, summary.lessons_line) = self.lessons.take().unzip();
         if summary.result.is_none() {

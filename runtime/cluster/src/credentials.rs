@@ -81,11 +81,7 @@ impl Credentials {
     }
 
     /// Begins a fleet whose authority this node keeps, and takes the node in. One that was interrupted is finished.
-    pub fn create(
-        folder: &Path,
-        (node, name): (u64, &str),
-        clock: Arc<dyn Clock>,
-    ) -> Result<Self, UserError> {
+    pub fn create(folder: &Path, node: u64, name: &str, clock: Arc<dyn Clock>) -> Result<Self, UserError> {
         let place = Folder::new(folder);
         place.create("")?;
         let lock = place.lock()?;
@@ -324,14 +320,14 @@ impl Credentials {
             return Err(UserError::new(&codes::USAGE, message));
         }
         let _lock = self.0.folder.lock()?;
-        let times = (self.0.clock.now(), ends);
         self.tokens()
-            .create(&self.own().fleet, times, (returning, rights))
+            .create(&self.own().fleet, self.0.clock.now(), ends, returning, rights)
     }
 
     /// Whether it is time to ask for a new certificate: also where a clock that was ahead has made one that does not hold yet.
     pub(crate) fn is_renewal_due(&self) -> bool {
-        let (own, now) = (self.own(), self.0.clock.now());
+        let own = self.own();
+        let now = self.0.clock.now();
         now < own.about.begins || own.about.ends.0.saturating_sub(now.0) < RENEWAL_MS
     }
 

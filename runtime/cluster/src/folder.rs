@@ -113,7 +113,8 @@ impl Folder {
 
     /// Replaces a file whole. It holds what was written, durably, when this returns.
     pub(crate) fn write(&self, name: &str, bytes: &[u8]) -> Result<(), UserError> {
-        let (path, draft) = (self.path(name), self.path(&format!("{name}.new")));
+        let path = self.path(name);
+        let draft = self.path(&format!("{name}.new"));
         let written = write_private(&draft, bytes).and_then(|()| rename(&draft, &path));
         written.map_err(|error| not_written(&path, &error))
     }
@@ -241,7 +242,8 @@ fn create_private(path: &Path) -> io::Result<()> {
 /// `sudo anthill node` leaves for it.
 fn hand_over(made: &File, path: &Path) -> io::Result<()> {
     let folder = File::open(folder_of(path))?;
-    let (above, own) = (folder.metadata()?, rustix::fs::fstat(made)?);
+    let above = folder.metadata()?;
+    let own = rustix::fs::fstat(made)?;
     if own.st_uid != 0 || above.uid() == 0 {
         return Ok(());
     }

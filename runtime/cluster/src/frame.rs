@@ -240,10 +240,8 @@ pub(crate) async fn read(reader: &mut (impl AsyncRead + Unpin), class: Class) ->
     let length = reader.read_u32().await?;
     let kind = reader.read_u8().await?;
     let number = reader.read_u64().await?;
-    let (expected, most) = (
-        usize::try_from(length).unwrap_or(usize::MAX),
-        body_bytes_max(class),
-    );
+    let expected = usize::try_from(length).unwrap_or(usize::MAX);
+    let most = body_bytes_max(class);
     if expected > most {
         let problem = format!("invalid frame length {length}: expected at most {most}");
         return Err(io::Error::new(io::ErrorKind::InvalidData, problem));

@@ -139,7 +139,7 @@ where
     send(stream, &nonce).await?;
     let request: Request = receive(stream, REQUEST_BYTES_MAX).await?;
     // Files are read and written there.
-    let deciding = tokio::task::spawn_blocking(move || admit(&credentials, &request, (&nonce, clock.now())));
+    let deciding = tokio::task::spawn_blocking(move || admit(&credentials, &request, &nonce, clock.now()));
     let decided = deciding.await.map_err(in_words)?;
     match decided {
         Ok((admission, about)) => {
@@ -164,7 +164,8 @@ where
 fn admit(
     credentials: &Credentials,
     request: &Request,
-    (nonce, now): (&Nonce, Timestamp),
+    nonce: &Nonce,
+    now: Timestamp,
 ) -> Result<(Admission, Enrolled), UserError> {
     let authority = credentials.authority();
     let authority = authority.ok_or_else(|| refused("this node is not the fleet's authority"))?;
@@ -175,12 +176,13 @@ fn admit(
             claim.at
         )));
     }
-    let (tokens, holder) = (credentials.tokens(), (claim.node, claim.key));
+    let tokens = credentials.tokens();
+    let holder = (claim.node, claim.key);
     let (id, secret) = &claim.token;
     // Strangers come this far. What follows is for those with a token: it keeps others from the folder, and reads all records.
-    tokens.find((id, secret), holder, now)?;
+    tokens.find(id, secret, holder, now)?;
     credentials.change(|records| {
-        let token = tokens.find((id, secret), holder, now)?;
+        let token = tokens.find(id, secret, holder, now)?;
         demand_place(records, &claim, token.node)?;
         let known = records.nodes().into_iter().find(|one| one.node == claim.node);
         let (tenants, groups) = allowed(known.as_ref(), &token);
@@ -268,8 +270,10 @@ fn members_for(records: &Records, node: u64) -> Vec<Member> {
 /// already gets a new certificate for its key.
 pub async fn join(
     folder: &Path,
-    (address, token): (&str, &str),
-    (node, name): (u64, &str),
+    address: &str,
+    token: &str,
+    node: u64,
+    name: &str,
     clock: Arc<dyn Clock>,
 ) -> Result<Credentials, UserError> {
     let token = Token::read(token).ok_or_else(|| {
@@ -295,11 +299,7 @@ pub async fn join(
         key: public_key(&key),
         at: clock.now(),
     };
-    let asking = Box::pin(ask(
-        (address, &token.authority),
-        (&key, &claim),
-        Arc::clone(&clock),
-    ));
+    let asking = Box::pin(ask(address, &token.authority, &key, &claim, Arc::clone(&clock)));
     let joined = timeout(TIME_MAX, asking).await;
     let Joined { fleet, admission } =
         joined.unwrap_or_else(|_| Err(away(address, "the request timed out")))?;
@@ -324,20 +324,19 @@ struct Joined {
 
 /// Asks the keeper at an address to take this node in.
 async fn ask(
-    (address, pin): (&str, &str),
-    (key, claim): (&KeyPair, &Claim),
+    address: &str,
+    pin: &str,
+    key: &KeyPair,
+    claim: &Claim,
     clock: Arc<dyn Clock>,
 ) -> Result<Joined, UserError> {
-    let mut stream = reach((address, pin), clock).await?;
-    let admitted = be_admitted(&mut stream, (address, pin), (key, claim)).await;
+    let mut stream = reach(address, pin, clock).await?;
+    let admitted = be_admitted(&mut stream, address, pin, key, claim).await;
     admitted.map_err(|reason| refused(format!("{address}: {reason}")))
 }
 
 /// Connects with the keeper at an address.
-async fn reach(
-    (address, pin): (&str, &str),
-    clock: Arc<dyn Clock>,
-) -> Result<TlsStream<TcpStream>, UserError> {
+async fn reach(address: &str, pin: &str, clock: Arc<dyn Clock>) -> Result<TlsStream<TcpStream>, UserError> {
     let stream = TcpStream::connect(address).await;
     let stream = stream.map_err(|error| away(address, format!("cannot connect: {error}")))?;
     let config = tls::client(Trust::Pinned(pin.to_owned()), None, JOIN, clock);
@@ -355,8 +354,10 @@ async fn reach(
 /// Shows the keeper what this node has, and looks at what it answers.
 async fn be_admitted(
     stream: &mut TlsStream<TcpStream>,
-    (address, pin): (&str, &str),
-    (key, claim): (&KeyPair, &Claim),
+    address: &str,
+    pin: &str,
+    key: &KeyPair,
+    claim: &Claim,
 ) -> Result<Joined, String> {
     let nonce: Nonce = receive(stream, REQUEST_BYTES_MAX).await?;
     send(stream, &Request::new(key, claim, &nonce)).await?;

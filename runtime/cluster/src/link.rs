@@ -96,7 +96,8 @@ pub(crate) async fn carry(
     receive: impl FnMut(Received) -> Result<(), String>,
 ) -> String {
     let (reader, writer) = io::split(stream);
-    let (class, frames) = (queue.class, queue.frames);
+    let class = queue.class;
+    let frames = queue.frames;
     let mut writing = pin!(write_all(BufWriter::new(writer), class, frames));
     tokio::select! {
         why = read_all(BufReader::new(reader), class, receive) => return why,

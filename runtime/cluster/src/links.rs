@@ -564,8 +564,10 @@ impl Shared {
 
     fn revise(self: &Arc<Self>) {
         let credentials = &self.credentials;
-        let shown = (credentials.name(), credentials.certificate(), credentials.ends());
-        self.step(|membership, _| membership.renew(shown));
+        let name = credentials.name();
+        let certificate = credentials.certificate();
+        let ends = credentials.ends();
+        self.step(|membership, _| membership.renew(name, certificate, ends));
         for revocation in self.credentials.revocations() {
             self.step(|membership, now| membership.revoke(revocation, now));
         }
@@ -630,7 +632,7 @@ impl Shared {
         };
         let shown = session.peer_certificates().unwrap_or_default();
         match self.credentials.identify(shown) {
-            Ok(shown) => self.open(stream.into(), &shown, (class, None)),
+            Ok(shown) => self.open(stream.into(), &shown, class, None),
             Err(why) => self.refuse("certificate", from, &why),
         }
     }
@@ -638,7 +640,7 @@ impl Shared {
     fn refuse(&self, reason: &'static str, from: SocketAddr, why: &str) {
         ::metrics::counter!(metrics::REFUSED_HANDSHAKES, "reason" => reason).increment(1);
         let now = self.clock.mono();
-        let is_told = is_news(&mut self.state().refusals, (from.ip(), why), now);
+        let is_told = is_news(&mut self.state().refusals, from.ip(), why, now);
         if is_told {
             warn!(%from, why, "rejected an incoming fleet connection");
         }
@@ -647,7 +649,7 @@ impl Shared {
     async fn dial(self: Arc<Self>, address: String, class: Class) {
         let connecting = time::timeout(HANDSHAKE_TIME, self.connect(&address, class)).await;
         match connecting.unwrap_or_else(|_| Err(format!("no response within {HANDSHAKE_TIME:?}"))) {
-            Ok((stream, shown)) => self.open(stream, &shown, (class, Some(address))),
+            Ok((stream, shown)) => self.open(stream, &shown, class, Some(address)),
             Err(why) => self.step(|membership, _| membership.on_failed(&address, &why)),
         }
     }
@@ -669,7 +671,8 @@ impl Shared {
         self: &Arc<Self>,
         stream: TlsStream<TcpStream>,
         shown: &Enrolled,
-        (class, dialled): (Class, Option<String>),
+        class: Class,
+        dialled: Option<String>,
     ) {
         let opened = Opened {
             node: shown.node,
@@ -682,7 +685,7 @@ impl Shared {
             return;
         }
         let peer = (shown.node, shown.key);
-        self.end_replaced(&mut state, peer);
+        self.end_replaced(&mut state, shown.node, shown.key);
         let id = state.last_link + 1;
         state.last_link = id;
         let (outbox, open, queue) = Outbox::new(opened.class);
@@ -708,7 +711,7 @@ impl Shared {
 
     /// Ends the links that a node has by another key than this one. It has lost that key, which may be in other hands, and
     /// handshakes refuse it from now on.
-    fn end_replaced(self: &Arc<Self>, state: &mut State, (node, key): (u64, [u8; 32])) {
+    fn end_replaced(self: &Arc<Self>, state: &mut State, node: u64, key: [u8; 32]) {
         let is_replaced = |link: &Link| link.peer.0 == node && link.peer.1 != key;
         let replaced = state.links.iter().filter(|(_, link)| is_replaced(link));
         let replaced: Vec<LinkId> = replaced.map(|(id, _)| *id).collect();
@@ -742,7 +745,8 @@ struct Reader {
 impl Reader {
     /// Takes a frame. An error ends the link.
     fn receive(&mut self, received: Received) -> Result<(), String> {
-        let (id, now) = (self.link, self.shared.clock.mono());
+        let id = self.link;
+        let now = self.shared.clock.mono();
         if !self.shared.state().membership.on_heard(id, now) {
             // It is closed already, and only sends what still waits.
             return Ok(());
@@ -805,7 +809,9 @@ impl Reader {
             self.outbox.push(&Frame::Nack { number, problem });
             return;
         }
-        let (desk, outbox, node) = (Arc::clone(&self.shared.desk), self.outbox.clone(), self.node);
+        let desk = Arc::clone(&self.shared.desk);
+        let outbox = self.outbox.clone();
+        let node = self.node;
         self.answers.spawn(async move {
             let answer = time::timeout(within.min(ANSWER_TIME), desk.answer(node, question)).await;
             let frame = match answer.unwrap_or_else(|_| Err("the request timed out".to_owned())) {
@@ -827,11 +833,7 @@ impl Reader {
 }
 
 /// Whether a refusal is to be logged, which is noted then: the same machine has not been refused for the same of late.
-fn is_news(
-    told: &mut BTreeMap<(IpAddr, String), Duration>,
-    (from, why): (IpAddr, &str),
-    now: Duration,
-) -> bool {
+fn is_news(told: &mut BTreeMap<(IpAddr, String), Duration>, from: IpAddr, why: &str, now: Duration) -> bool {
     told.retain(|_, at| now.saturating_sub(*at) < TELL_EVERY);
     // Times and numbers in it differ from one try to the next.
     let refusal = (from, why.replace(|letter: char| letter.is_ascii_digit(), ""));

@@ -229,7 +229,8 @@ impl Membership {
         seeds.retain(|address| *address != arguments.me.address);
         let seeds = seeds.into_iter().map(|address| Seed::new(address, now));
         let revocations = arguments.revocations.into_iter();
-        let (mut me, members) = (arguments.me, arguments.members);
+        let mut me = arguments.me;
+        let members = arguments.members;
         if let Some(before) = members.iter().find(|one| one.card.node == me.card.node) {
             // The clock may have gone back since.
             me.started = me.started.max(before.started.saturating_add(SUCCESSOR_MS));
@@ -387,7 +388,8 @@ impl Membership {
             *problem = Some(why.to_owned());
         }
         if is_new {
-            let (address, why) = (address.to_owned(), why.to_owned());
+            let address = address.to_owned();
+            let why = why.to_owned();
             self.actions.push(Action::Unreached { address, why });
         }
     }
@@ -409,7 +411,8 @@ impl Membership {
         let Some(link) = self.links.get(&id) else {
             return Vec::new();
         };
-        let (node, class) = (link.node, link.class);
+        let node = link.node;
+        let class = link.class;
         match frame {
             Frame::Hello(hello) => {
                 if let Err(problem) = self.believe(id, hello, now) {
@@ -464,9 +467,11 @@ impl Membership {
     }
 
     /// This node has this name, and a certificate that ends then.
-    pub fn renew(&mut self, (name, certificate, ends): (String, Vec<u8>, Timestamp)) -> Vec<Action> {
+    pub fn renew(&mut self, name: String, certificate: Vec<u8>, ends: Timestamp) -> Vec<Action> {
         if self.me.certificate != certificate {
-            (self.me.name, self.me.certificate, self.ends) = (name, certificate, ends);
+            self.me.name = name;
+            self.me.certificate = certificate;
+            self.ends = ends;
             self.say_anew();
         }
         self.finish()
@@ -776,7 +781,8 @@ impl Membership {
             round_trip: None,
             problem: None,
         });
-        (peer.member, peer.ends) = (member, ends);
+        peer.member = member;
+        peer.ends = ends;
         if is_news && by.is_some() {
             peer.passed_on = now;
         }
@@ -807,7 +813,8 @@ impl Membership {
             return;
         }
         self.is_copied = true;
-        let (address, why) = (told.address.clone(), COPIED.to_owned());
+        let address = told.address.clone();
+        let why = COPIED.to_owned();
         self.actions.push(Action::Unreached { address, why });
         for id in self.links_where(|_| true) {
             self.close(id, COPIED, now);
@@ -828,7 +835,8 @@ impl Membership {
 
     /// Ends every link of a revoked node, or all where it is this one, and has the others do the same.
     fn cut_off(&mut self, revocation: Revocation, source: Option<LinkId>, now: Duration) {
-        let (node, is_me) = (revocation.node, revocation.node == self.number());
+        let node = revocation.node;
+        let is_me = revocation.node == self.number();
         self.revocations.insert(node, revocation.clone());
         self.is_changed = true;
         let news = Hello {
@@ -846,10 +854,13 @@ impl Membership {
         let Some(link) = self.links.get(&id).filter(|link| !link.is_proven) else {
             return;
         };
-        let (node, class, is_dialled) = (link.node, link.class, link.dialled.is_some());
+        let node = link.node;
+        let class = link.class;
+        let is_dialled = link.dialled.is_some();
         let rival = self.link_to(node, class);
         if let Some(link) = self.links.get_mut(&id) {
-            (link.is_proven, link.heard) = (true, now);
+            link.is_proven = true;
+            link.heard = now;
         }
         if let Some(rival) = rival {
             let is_other_way = self.links[&rival].dialled.is_some() != is_dialled;
@@ -896,7 +907,8 @@ impl Membership {
             if other.is_none() && link.is_proven {
                 peer.dial_at = dial_at;
                 if link.class == Class::Control {
-                    (peer.since, peer.round_trip) = (now, None);
+                    peer.since = now;
+                    peer.round_trip = None;
                 }
             }
             if is_last {
@@ -937,7 +949,8 @@ impl Membership {
         for seed in &mut seeds {
             if seed.dial_at <= now && self.lacks(seed) {
                 seed.dial_at = self.later(now);
-                let (address, class) = (seed.address.clone(), Class::Control);
+                let address = seed.address.clone();
+                let class = Class::Control;
                 self.actions.push(Action::Dial { address, class });
             }
         }

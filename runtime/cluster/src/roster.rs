@@ -268,7 +268,8 @@ impl Enrollment {
         roster: &Arc<Roster>,
         work: impl FnOnce(&Self, &Roster) -> Result<T, UserError> + Send + 'static,
     ) -> Result<T, UserError> {
-        let (this, roster) = (self.clone(), Arc::clone(roster));
+        let this = self.clone();
+        let roster = Arc::clone(roster);
         let worked = spawn_blocking(move || work(&this, &roster)).await;
         worked.unwrap_or_else(|error| Err(UserError::new(&codes::DEFECT, error)))
     }
@@ -279,7 +280,8 @@ impl Enrollment {
         roster: &Roster,
         issued: Option<Vec<u8>>,
     ) -> Result<(Vec<u8>, Enrolled), UserError> {
-        let (folder, now) = (Folder::new(&self.folder), self.clock.now());
+        let folder = Folder::new(&self.folder);
+        let now = self.clock.now();
         let fleet = certificate_in(&folder, AUTHORITY_CERTIFICATE)?;
         if fleet.is_some_and(|fleet| !AuthorityKey::of(&fleet).is_ok_and(|key| roster.accepts(key))) {
             return Err(other_fleet(&self.folder));

@@ -65,7 +65,7 @@ pub(crate) fn folder() -> PathBuf {
 /// A fleet of nodes with the numbers 1 to `n`. The first one keeps the authority.
 pub(crate) fn fleet(n: usize) -> Vec<Credentials> {
     let clock = ManualClock::at(NOW);
-    let keeper = Credentials::create(&folder(), (1, "node-1"), Arc::clone(&clock) as _);
+    let keeper = Credentials::create(&folder(), 1, "node-1", Arc::clone(&clock) as _);
     let mut nodes = vec![keeper.expect("the folder is new")];
     for node in (2..).take(n - 1) {
         nodes.push(enrol(&nodes[0], node, Arc::clone(&clock) as _));
@@ -75,7 +75,8 @@ pub(crate) fn fleet(n: usize) -> Vec<Credentials> {
 
 /// Takes a node in without a connection. Its certificate begins by its own clock.
 pub(crate) fn enrol(keeper: &Credentials, node: u64, clock: Arc<dyn Clock>) -> Credentials {
-    let (path, name) = (folder(), format!("node-{node}"));
+    let path = folder();
+    let name = format!("node-{node}");
     let place = Folder::new(&path);
     let key = kept_key(&place, NODE_KEY).expect("the folder is there");
     let authority = keeper.authority().expect("it keeps the authority");

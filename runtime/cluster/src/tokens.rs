@@ -93,8 +93,10 @@ impl Tokens<'_> {
     pub(crate) fn create(
         &self,
         authority: &[u8],
-        (now, ends): (Timestamp, Timestamp),
-        (node, rights): (Option<u64>, Rights),
+        now: Timestamp,
+        ends: Timestamp,
+        node: Option<u64>,
+        rights: Rights,
     ) -> Result<String, UserError> {
         self.0.create(FOLDER)?;
         self.forget(now);
@@ -115,7 +117,8 @@ impl Tokens<'_> {
     /// The token that a node shows, if it holds for that node.
     pub(crate) fn find(
         &self,
-        (id, secret): (&str, &str),
+        id: &str,
+        secret: &str,
         holder: Holder,
         now: Timestamp,
     ) -> Result<Kept, UserError> {

@@ -23,7 +23,8 @@ const BULK_AT_ONCE: usize = 4;
 
 /// Makes the change that a path names, and returns the notice for it; `None` if the path names none.
 pub(crate) async fn perform(api: &Api, path: &[&str], form: &Fields) -> Result<Option<String>, UserError> {
-    let (because, scope) = (form.get("because"), form.get("scope"));
+    let because = form.get("because");
+    let scope = form.get("scope");
     let own = path.join("/");
     let (path, body, notice) = match path {
         ["approvals", _, "approve"] if form.0.contains_key("arguments") => {
@@ -233,10 +234,8 @@ async fn bulk(api: &Api, verb: &str, jobs: &str) -> Result<String, UserError> {
         .filter_map(|outcome| async { outcome.err() })
         .collect()
         .await;
-    let (done, failed) = (
-        if verb == "cancel" { "Cancelled" } else { "Resumed" },
-        failures.len() as u64,
-    );
+    let done = if verb == "cancel" { "Cancelled" } else { "Resumed" };
+    let failed = failures.len() as u64;
     match failures.into_iter().next() {
         None => Ok(format!("{done} {}.", counted(total, "job"))),
         Some(problem) if failed == total => Err(problem),

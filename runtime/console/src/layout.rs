@@ -77,7 +77,8 @@ pub(crate) fn plain(site: &Site, title: &str, content: &Markup) -> Html<String> 
 }
 
 pub(crate) fn page(site: &Site, visit: &Visit, view: &View) -> Html<String> {
-    let (me, section) = (&visit.me, visit.path.split('/').next().unwrap_or_default());
+    let me = &visit.me;
+    let section = visit.path.split('/').next().unwrap_or_default();
     let body = html! {
         a.skip href={ "./" (visit.changed(&visit.path, &[])) "#main" } { "Skip to content" }
         header.top {

@@ -38,7 +38,9 @@ pub(crate) fn stream(site: &Site, visit: &Visit) -> Result<Response, UserError> 
         .of(visit.me.tenant.as_ref())
         .try_acquire_owned()
         .map_err(busy)?;
-    let (server, site, page) = (site.api.clone(), site.clone(), visit.query.get("page").to_owned());
+    let server = site.api.clone();
+    let site = site.clone();
+    let page = visit.query.get("page").to_owned();
     // Without a pause, the session has ended.
     let start = (site, page, String::new(), Some(Duration::ZERO), permit);
     let events = stream::unfold(start, |(site, page, last, mut pause, permit)| async move {

@@ -42,7 +42,8 @@ fn redirect_uri(site: &Site) -> String {
 
 /// Sends the browser to a provider.
 pub(crate) async fn start(site: &Site, name: &str, next: &str) -> Result<Response, UserError> {
-    let (provider, secret) = (provider(site, name)?, random());
+    let provider = provider(site, name)?;
+    let secret = random();
     let mut page = sign_in_endpoints(&provider.issuer)
         .await
         .map_err(failed)?
@@ -89,7 +90,8 @@ pub(crate) async fn finish(site: &Site, callback: &Fields) -> Result<(Grant, Str
     if !["", provider.issuer.as_str()].contains(&callback.get("iss")) {
         return Err(failed("the response is from another issuer"));
     }
-    let (uri, verifier) = (redirect_uri(site), derive("verifier", secret));
+    let uri = redirect_uri(site);
+    let verifier = derive("verifier", secret);
     let grant = [
         ("grant_type", "authorization_code"),
         ("code", callback.get("code")),

@@ -99,7 +99,8 @@ impl Front for Console {
 
 async fn respond(site: &Site, page: &str, request: Request) -> Response {
     let (path, query) = page.split_once('?').unwrap_or((page, ""));
-    let (query, is_post) = (Fields::parse(query.as_bytes()), request.method() == Method::POST);
+    let query = Fields::parse(query.as_bytes());
+    let is_post = request.method() == Method::POST;
     let mut visit = None;
     let routing = async {
         match (is_post, path.split('/').collect::<Vec<_>>().as_slice()) {
@@ -135,7 +136,8 @@ async fn respond(site: &Site, page: &str, request: Request) -> Response {
         Ok(response) => return response,
         Err(problem) => problem.for_callers(),
     };
-    let (status, shown) = (status_of(problem.code), widgets::problem(&problem));
+    let status = status_of(problem.code);
+    let shown = widgets::problem(&problem);
     let is_unknown = problem.code == &codes::CALLER_UNKNOWN;
     match (visit, path) {
         _ if site.is_script() => (

@@ -139,10 +139,8 @@ impl Console {
 
     /// Writes a grant, unless its row has changed since it was read.
     pub(crate) async fn update(&self, stored: &Stored) -> Result<(), UserError> {
-        let (nonce, mut sealed) = (
-            random_bytes(),
-            serde_json::to_vec(&stored.grant).unwrap_or_default(),
-        );
+        let nonce = random_bytes();
+        let mut sealed = serde_json::to_vec(&stored.grant).unwrap_or_default();
         let sealing = key_of(&stored.token).seal_in_place_append_tag(
             Nonce::assume_unique_for_key(nonce),
             Aad::empty(),

@@ -153,7 +153,8 @@ impl Site {
     }
 
     pub(crate) fn cookie(&self, name: &str) -> Option<&str> {
-        let (name, lines) = (self.cookie_name(name), self.headers.get_all(COOKIE).iter());
+        let name = self.cookie_name(name);
+        let lines = self.headers.get_all(COOKIE).iter();
         let mut pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
         pairs.find_map(|pair| {
             str::from_utf8(pair)
@@ -167,7 +168,8 @@ impl Site {
 
     /// Returns the header that sets a cookie.
     pub(crate) fn set_cookie(&self, name: &str, value: &str, seconds: u64) -> [(HeaderName, String); 1] {
-        let (name, root) = (self.cookie_name(name), self.root());
+        let name = self.cookie_name(name);
+        let root = self.root();
         let secure = if self.settings.url.starts_with("https:") {
             "; Secure"
         } else {

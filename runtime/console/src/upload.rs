@@ -46,7 +46,8 @@ pub(crate) async fn submit(visit: &Visit, request: Request) -> Result<String, Us
         .try_acquire_owned()
         .map_err(|_| UserError::new(&codes::SERVER_BUSY, "too many uploads are in flight"))?;
     let (form, [files, table]) = read(visit, request).await?;
-    let (api, mut spec) = (visit.api.of_tenant(form.get("tenant")), spec_of(&form)?);
+    let api = visit.api.of_tenant(form.get("tenant"));
+    let mut spec = spec_of(&form)?;
     let mut inputs = Vec::from_iter(
         Some(form.get("folder"))
             .filter(|folder| !folder.is_empty())

@@ -54,7 +54,8 @@ impl FromStr for TraceParent {
                 _ => more.is_empty() || more.starts_with('-'),
             };
             number(flags, 2)?;
-            let (trace_id, span_id) = (number(trace_id, 32)?, number(span_id, 16)?);
+            let trace_id = number(trace_id, 32)?;
+            let span_id = number(span_id, 16)?;
             let span_id = u64::try_from(span_id).ok()?;
             (is_whole && trace_id != 0 && span_id != 0).then_some(Self { trace_id, span_id })
         };

@@ -101,7 +101,7 @@ impl EmbeddingLedger {
                 floor: None,
                 priced: true,
             };
-            let drawn = timeout(BUDGET_WAIT, accounts.draw(&tenant, (model, worst))).await;
+            let drawn = timeout(BUDGET_WAIT, accounts.draw(&tenant, model, worst)).await;
             let drawn = drawn.map_err(|_| KnowledgeError::Away)?;
             draw = Some(drawn.map_err(|obstacle| KnowledgeError::Refused {
                 detail: obstacle.to_string(),

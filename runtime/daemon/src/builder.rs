@@ -135,8 +135,8 @@ impl<'a> NodeBuilder<'a> {
         };
         let (enrollment, archive) = match of_cluster {
             Some(shared) => {
-                let cluster = (&*shared.control, Arc::clone(&shared.facts));
-                Some(enroll(&config, &*stores.knowledge, cluster, &clock).await?).unzip()
+                let facts = Arc::clone(&shared.facts);
+                Some(enroll(&config, &*stores.knowledge, &*shared.control, facts, &clock).await?).unzip()
             }
             None => (None, None),
         };

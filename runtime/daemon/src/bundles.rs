@@ -323,7 +323,7 @@ pub(crate) fn with_tools(
 }
 
 /// The same as [`open`] for a caller that knows it by a name. What is wrong with the operator's files is told to the owner alone.
-pub(crate) fn open_for(caller: &Caller, (name, path): (&str, &Path)) -> Result<Arc<Roles>, UserError> {
+pub(crate) fn open_for(caller: &Caller, name: &str, path: &Path) -> Result<Arc<Roles>, UserError> {
     open(path).map_err(|problem| {
         if caller.is_owner {
             return problem;
@@ -488,7 +488,7 @@ fn plan_flaws(roles: &Roles, lines: &BTreeMap<String, BTreeMap<String, usize>>) 
             // The rest is checked within the plan that uses it: there it is given what it works on.
             planner::expand(plan, roles.bundle()).1
         } else {
-            planner::validate(plan, &spec, (roles, DOCUMENTS))
+            planner::validate(plan, &spec, roles, DOCUMENTS)
         };
         flaws.into_iter().map(move |flaw| {
             let of_node = flaw.node.and_then(|node| lines.get(name)?.get(&node).copied());

@@ -139,7 +139,8 @@ impl DaemonCertificate {
 /// What is said of a certificate that ends soon, or has ended.
 fn ending(ends: Timestamp, now: Timestamp) -> Option<String> {
     let left = ends.0.saturating_sub(now.0);
-    let (when, remedy) = (words::moment(ends), codes::CERTIFICATE_ENDED.remedy);
+    let when = words::moment(ends);
+    let remedy = codes::CERTIFICATE_ENDED.remedy;
     if left == 0 {
         return Some(format!("the TLS certificate expired at {when}: {remedy}"));
     }

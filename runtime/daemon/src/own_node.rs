@@ -64,7 +64,8 @@ impl OwnNode {
         if let Some(traces) = &self.traces {
             traces.end().await;
         }
-        let (knowledge, store) = (Arc::clone(&self.knowledge), Arc::clone(&self.store));
+        let knowledge = Arc::clone(&self.knowledge);
+        let store = Arc::clone(&self.store);
         // A disk may hang, and a second signal must be heard all the same.
         let closing = tokio::task::spawn_blocking(move || -> Result<(), UserError> {
             let learned = knowledge.close();

@@ -143,8 +143,11 @@ impl Reloader {
     /// For a daemon that begins with this startup.
     pub(crate) fn new(
         startup: &Startup,
-        (live, certificate): (LiveConfig, Option<DaemonCertificate>),
-        (manager, control, clock): (Manager, Arc<dyn AuditedControl>, Arc<dyn Clock>),
+        live: LiveConfig,
+        certificate: Option<DaemonCertificate>,
+        manager: Manager,
+        control: Arc<dyn AuditedControl>,
+        clock: Arc<dyn Clock>,
         shared: Option<SharedSettings>,
     ) -> Self {
         let config = startup.config.clone();
@@ -206,14 +209,17 @@ impl Reloader {
     /// Reads the configuration for a caller, and answers what has come of it.
     pub(crate) async fn reload(&self, caller: &Caller) -> Result<Reloaded, UserError> {
         let mut ruled = self.ruled.lock().await;
-        let (file, overrides) = (self.file.clone(), self.overrides.clone());
-        let (certificate, data_dir) = (self.certificate.clone(), ruled.config.data.dir.clone());
+        let file = self.file.clone();
+        let overrides = self.overrides.clone();
+        let certificate = self.certificate.clone();
+        let data_dir = ruled.config.data.dir.clone();
         let reading = tokio::task::spawn_blocking(move || {
             let config = Config::load(file.as_deref(), overrides)?;
             crate::services::triggers::check_files(&config.serve)?;
             let pair = certificate.as_ref().zip(config.serve.tls.as_ref());
             let renewal = pair.map(|(certificate, files)| certificate.read(files));
-            let (renewal, prices) = (renewal.transpose()?.flatten(), prices::load(&data_dir)?);
+            let renewal = renewal.transpose()?.flatten();
+            let prices = prices::load(&data_dir)?;
             let (source, policy) = Source::load(&config.policy)?;
             Ok((
                 source,

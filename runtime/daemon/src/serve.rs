@@ -172,8 +172,8 @@ impl Daemon {
     /// Works until a signal asks for its end, or until it cannot go on for the reason that is answered.
     pub async fn work(&mut self, signals: &mut Signals) -> Result<(), UserError> {
         let mut reloads = JoinSet::new();
-        let parts = (&mut self.incarnation, &self.server);
-        let mut lost = Box::pin(lost_part(&self.ground, parts));
+
+        let mut lost = Box::pin(lost_part(&self.ground, &mut self.incarnation, &self.server));
         loop {
             tokio::select! {
                 problem = &mut lost => return Err(problem),
@@ -219,7 +219,7 @@ impl Daemon {
 
 /// Waits until the daemon has lost a part that it cannot begin anew in this process, and answers why. Without one it would go on, and
 /// do nothing for its callers.
-async fn lost_part(ground: &Ground, (present, server): (&mut Option<Incarnation>, &Server)) -> UserError {
+async fn lost_part(ground: &Ground, present: &mut Option<Incarnation>, server: &Server) -> UserError {
     tokio::select! {
         problem = recovery::keep_open(ground, present) => problem,
         () = server.listens_no_longer() => {

@@ -57,7 +57,8 @@ pub fn amount(amount: &Amount) -> String {
 pub fn billing(spent: &Amount, billing: &Billing) -> Vec<(&'static str, String)> {
     let mut lines = Vec::new();
     if billing.tokens_cached > 0 || billing.tokens_cache_written > 0 {
-        let (read, written) = (count(billing.tokens_cached), count(billing.tokens_cache_written));
+        let read = count(billing.tokens_cached);
+        let written = count(billing.tokens_cache_written);
         let effect = match (
             billing.cache_saved_usd_micro,
             money(billing.cache_saved_usd_micro.unsigned_abs()),

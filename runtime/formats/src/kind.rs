@@ -135,7 +135,9 @@ fn is_mail(extension: &str, bytes: &[u8]) -> bool {
     if lines.peek().and_then(|line| header_name(line)).is_none() {
         return false;
     }
-    let (mut has_heading, mut has_transport, mut has_other) = (false, false, false);
+    let mut has_heading = false;
+    let mut has_transport = false;
+    let mut has_other = false;
     for line in lines.filter(|line| !line[0].is_ascii_whitespace()) {
         let name = header_name(line).unwrap_or_default();
         has_heading |= name == "from" || name == "subject";

@@ -230,7 +230,8 @@ fn addresses(list: &Address) -> String {
 fn write_text(part: &MessagePart, name: &str, bytes: &[u8], text: &mut Text) -> Result<()> {
     let parameter = |name: &str| part.content_type()?.attribute(name);
     let is_set = |name: &str, value: &str| parameter(name).is_some_and(|it| it.eq_ignore_ascii_case(value));
-    let (media_type, extension) = (media_type(part), kind::extension(name));
+    let media_type = media_type(part);
+    let extension = kind::extension(name);
     if media_type.contains("html") || ["html", "htm"].contains(&extension.as_str()) {
         let label = parameter("charset").or_else(|| charset::of_page(bytes));
         return text.blocks(&html::blocks(&charset::decode(bytes, label))?);

@@ -140,7 +140,9 @@ pub(crate) fn texts(row: Row) -> Vec<String> {
 /// Joins a header of two rows, such as `Price` across `net` and `gross`. Returns `None` if the lower row is data.
 pub(crate) fn joined_header(upper: &Row, lower: &Row) -> Option<Row> {
     let mut header = Row::new();
-    let (mut group, mut has_group, mut has_single) = ("", false, false);
+    let mut group = "";
+    let mut has_group = false;
+    let mut has_single = false;
     for column in 0..upper.len().max(lower.len()) {
         let below = lower.get(column).and_then(Option::as_deref).unwrap_or("");
         let is_merged = |column: usize| upper.get(column) == Some(&None);

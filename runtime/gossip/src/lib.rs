@@ -338,7 +338,7 @@ impl Gossip {
         let mut output = Output::default();
         let mut proofs = Proofs::new();
         for node in self.chosen(self.config.push_fanout + self.more_peers()) {
-            self.push(replica, node, (facts, &mut proofs), &mut output);
+            self.push(replica, node, facts, &mut proofs, &mut output);
         }
         output
     }
@@ -348,7 +348,8 @@ impl Gossip {
         &mut self,
         replica: &Replica,
         node: u64,
-        (facts, proofs): (&[Fact], &mut Proofs),
+        facts: &[Fact],
+        proofs: &mut Proofs,
         output: &mut Output,
     ) {
         let peer = self.peers[&node].clone();
@@ -470,18 +471,18 @@ impl Gossip {
             }
         };
         match given {
-            Some(given) => self.take(facts, (&peer, &mine, given), now, &mut output),
+            Some(given) => self.take(facts, &peer, &mine, given, now, &mut output),
             None => {
                 self.long_form.insert(from);
             }
         }
         let replica = facts.replica();
         match reading.kind {
-            Kind::Ask => self.answer(replica, &peer, (&mine, theirs), &mut output),
+            Kind::Ask => self.answer(replica, &peer, &mine, theirs, &mut output),
             Kind::Answer => {
                 self.stats.answered += 1;
                 self.answered_of_late += 1;
-                let was_unread = self.give_rest(replica, &peer, (&mine, theirs), &mut output);
+                let was_unread = self.give_rest(replica, &peer, &mine, theirs, &mut output);
                 let news: usize = output.news.iter().map(encoded_bytes).sum();
                 // A full answer has left something out, and a peer that could not read how far this replica has come has
                 // left out everything. Round by round a node that joins would take minutes.
@@ -513,12 +514,14 @@ impl Gossip {
             let share = self.answered_of_late.min(self.asked_of_late) as f64 / self.asked_of_late as f64;
             self.answer_share += (share - self.answer_share) / 10.0;
         }
-        (self.asked_of_late, self.answered_of_late) = (0, 0);
+        self.asked_of_late = 0;
+        self.answered_of_late = 0;
         self.stats.rounds += 1;
         self.stats.lag = self.lag;
         self.lag = 0;
         self.spent.clear();
-        let (most, more) = (self.config.burst_bytes, self.config.origin_bytes);
+        let most = self.config.burst_bytes;
+        let more = self.config.origin_bytes;
         self.allowance.retain(|_, left| {
             *left = left.saturating_add(more);
             *left < most
@@ -556,7 +559,8 @@ impl Gossip {
     /// Takes the next neighbour that has not been checked. All nodes that serve a tenant hold the same facts of it, so a
     /// few are enough to find what one has lost; if all checked, a restarted node would build a tree for each at once.
     fn next_unchecked(&mut self) -> Option<u64> {
-        let (me, peers) = (&self.config.me, &self.peers);
+        let me = &self.config.me;
+        let peers = &self.peers;
         let neighbours = me.tenants.iter().flat_map(move |tenant| {
             let ring = peers.range(me.node..).chain(peers.range(..me.node));
             let alike = ring.filter(move |(_, peer)| peer.tenants.contains(tenant));
@@ -604,7 +608,8 @@ impl Gossip {
         &mut self,
         replica: &Replica,
         peer: &Peer,
-        (mine, theirs): (&Versions, Theirs),
+        mine: &Versions,
+        theirs: Theirs,
         output: &mut Output,
     ) {
         if self.room(peer.node) == 0 {
@@ -619,7 +624,7 @@ impl Gossip {
                 } else {
                     writing.long(mine);
                 }
-                self.put_missing(&mut writing, replica, peer, (&theirs, is_short));
+                self.put_missing(&mut writing, replica, peer, &theirs, is_short);
             }
             Theirs::Unreadable | Theirs::Unsaid => writing.long(mine),
         }
@@ -632,7 +637,8 @@ impl Gossip {
         &mut self,
         replica: &Replica,
         peer: &Peer,
-        (mine, theirs): (&Versions, Theirs),
+        mine: &Versions,
+        theirs: Theirs,
         output: &mut Output,
     ) -> bool {
         match theirs {
@@ -645,7 +651,7 @@ impl Gossip {
                     self.long_form.insert(peer.node);
                 }
                 let mut writing = Writing::new(Kind::Give);
-                if self.put_missing(&mut writing, replica, peer, (&theirs, is_short)) {
+                if self.put_missing(&mut writing, replica, peer, &theirs, is_short) {
                     self.send(output, peer.node, writing);
                 }
                 is_ahead && was_short && !is_short
@@ -660,7 +666,8 @@ impl Gossip {
 
     /// Notes how far a peer is ahead of this replica; whether it is.
     fn note_lag(&mut self, peer: &Peer, mine: &Versions, theirs: &Versions) -> bool {
-        let (mut most, mut own) = (0, Versions::new());
+        let mut most = 0;
+        let mut own = Versions::new();
         for (stream, count) in theirs {
             let held = mine.get(stream).copied().unwrap_or(0);
             if *count <= held || !self.config.me.serves(stream.origin) {
@@ -682,7 +689,8 @@ impl Gossip {
         writing: &mut Writing,
         replica: &Replica,
         peer: &Peer,
-        (theirs, is_short): (&Versions, bool),
+        theirs: &Versions,
+        is_short: bool,
     ) -> bool {
         let common: Vec<Stream> = if is_short {
             theirs.keys().copied().collect()
@@ -729,7 +737,9 @@ impl Gossip {
     fn take(
         &mut self,
         exchange: &mut dyn Exchange,
-        (peer, mine, given): (&Peer, &Versions, Given<'_>),
+        peer: &Peer,
+        mine: &Versions,
+        given: Given<'_>,
         now: u64,
         output: &mut Output,
     ) {
@@ -765,12 +775,12 @@ impl Gossip {
             allowed
         });
         output.refuse(Refused::Limited, rightful - facts.len());
-        let spans = self.completed((peer, mine), pieces, &checked);
+        let spans = self.completed(peer, mine, pieces, &checked);
         let mut received = exchange.receive(Delta { spans, facts }, now);
         self.stats.news += received.news.len() as u64;
         self.note_refused(&checked, sent - rightful + received.refused, output);
         output.refuse(Refused::Unfit, received.unfit);
-        self.convict(exchange, (&mut received, &checked.contradictions), now);
+        self.convict(exchange, &mut received, &checked.contradictions, now);
         output.offenders.extend(received.offenders);
         if self.signer.is_some() {
             // What is held now and vouched for: to be kept with what vouches for it, also where the fact itself is no news.
@@ -786,7 +796,8 @@ impl Gossip {
     /// asked for them.
     fn completed(
         &mut self,
-        (peer, mine): (&Peer, &Versions),
+        peer: &Peer,
+        mine: &Versions,
         pieces: Vec<Piece>,
         checked: &Checked,
     ) -> Vec<Span> {
@@ -796,7 +807,7 @@ impl Gossip {
             if checked.held_back.contains(&span.stream) {
                 continue;
             }
-            self.shown.note(peer.node, (mine, span), &unproven);
+            self.shown.note(peer.node, mine, span, &unproven);
             if unproven.contains(&span.stream) {
                 continue;
             }
@@ -832,7 +843,8 @@ impl Gossip {
     fn convict(
         &self,
         exchange: &mut dyn Exchange,
-        (received, contradictions): (&mut Received, &BTreeMap<Origin, Contradiction>),
+        received: &mut Received,
+        contradictions: &BTreeMap<Origin, Contradiction>,
         now: u64,
     ) {
         if self.signer.is_some() {

@@ -374,7 +374,8 @@ pub(super) fn origins(streams: &[Stream]) -> Vec<Origin> {
 pub(super) fn runs(facts: &[Fact]) -> Vec<Piece> {
     let mut pieces: Vec<Piece> = Vec::new();
     for fact in facts {
-        let (stream, seq) = (fact.stream(), fact.stamp().seq);
+        let stream = fact.stream();
+        let seq = fact.stamp().seq;
         match pieces.iter_mut().find(|piece| piece.span.stream == stream) {
             Some(piece) if piece.span.upto + 1 == seq => piece.span.upto = seq,
             // A gap: its facts are taken, and nothing is said of what lies between.

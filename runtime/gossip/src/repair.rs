@@ -151,7 +151,8 @@ impl Tree {
         let tree = self;
         for place in 0..16 {
             let theirs = u64::from_be_bytes(from.array()?);
-            let (below, depth) = (child(prefix, depth, place), depth + 1);
+            let below = child(prefix, depth, place);
+            let depth = depth + 1;
             let differs = tree.hash(below, depth) != theirs;
             if !differs || findings.ranges >= RANGES_MAX || findings.told >= ENTRIES_MAX {
                 continue;
@@ -217,7 +218,8 @@ impl Repair {
 
     /// Takes a tree that was made for a peer in a round.
     pub(super) fn made(&mut self, tree: Tree, peer: u64, round: u64) {
-        (self.tree, self.made_for) = (tree, Some((peer, round)));
+        self.tree = tree;
+        self.made_for = Some((peer, round));
     }
 
     /// The tree is out of date.

@@ -248,7 +248,8 @@ impl Signer {
             if self.is_known(replica, &fact) {
                 continue;
             }
-            let (stream, stamp) = (fact.stream(), fact.stamp());
+            let stream = fact.stream();
+            let stamp = fact.stamp();
             if checks == CHECKS_MAX {
                 checked.held_back.insert(stream);
                 continue;
@@ -291,7 +292,7 @@ impl Signer {
             hash: hash_of(fact),
             signature: *signature,
         };
-        if !self.has_signed((fact.stream(), fact.stamp().seq), written(fact), &signed) {
+        if !self.has_signed(fact.stream(), fact.stamp().seq, written(fact), &signed) {
             return Err(Refused::Forged);
         }
         if !self.may_say(fact) {
@@ -312,13 +313,13 @@ impl Signer {
                 origin,
                 inc: stamp.inc,
             };
-            let (mut signed, at) = (facts.iter(), Timestamp(stamped_at(stamp)));
-            facts[0].hash != facts[1].hash
-                && signed.all(|fact| self.has_signed((stream, stamp.seq), at, fact))
+            let mut signed = facts.iter();
+            let at = Timestamp(stamped_at(stamp));
+            facts[0].hash != facts[1].hash && signed.all(|fact| self.has_signed(stream, stamp.seq, at, fact))
         })
     }
 
-    fn has_signed(&self, (stream, seq): (Stream, u64), at: Timestamp, signed: &SignedHash) -> bool {
+    fn has_signed(&self, stream: Stream, seq: u64, at: Timestamp, signed: &SignedHash) -> bool {
         let said = statement(stream, seq, &signed.hash);
         self.signatures
             .is_signed((stream.origin.node, at), &said, &signed.signature)
@@ -418,7 +419,7 @@ impl Shown {
 
     /// Notes a span of a peer that was told of `mine`. What it cannot prove of itself it is asked for again: its key may
     /// only be on its way.
-    pub(super) fn note(&mut self, peer: u64, (mine, span): (&Versions, Span), unproven: &BTreeSet<Stream>) {
+    pub(super) fn note(&mut self, peer: u64, mine: &Versions, span: Span, unproven: &BTreeSet<Stream>) {
         let Span { stream, after, upto } = span;
         let told = mine.get(&stream).copied().unwrap_or(0);
         if told < after || stream.origin.node == peer {

@@ -208,7 +208,8 @@ impl Client {
         slot: &Slot,
         context: &ToolContext,
         locked: &OwnTool,
-        (call, arguments): (&McpCall, &Value),
+        call: &McpCall,
+        arguments: &Value,
     ) -> Result<Arc<Connection>, WriteOutcome> {
         // Listing before a write also finds a dead connection, on which the write would be in doubt.
         let is_write = locked.effect.writes();
@@ -300,16 +301,14 @@ impl McpClient for Client {
             let McpServer {
                 name, seconds_max, ..
             } = &*call.server;
-            let (slot, limit) = (
-                self.slot(context, &call.server),
-                Duration::from_secs((*seconds_max).into()),
-            );
+            let slot = self.slot(context, &call.server);
+            let limit = Duration::from_secs((*seconds_max).into());
             let late = |what| {
                 format!(
                     "tool_timeout: the MCP server `{name}` {what} within {seconds_max} s, which is its `seconds_max`"
                 )
             };
-            let checked = timeout(limit, self.checked(&slot, context, locked, (call, arguments))).await;
+            let checked = timeout(limit, self.checked(&slot, context, locked, call, arguments)).await;
             let connection =
                 match checked.unwrap_or_else(|_| Err(WriteOutcome::NotSent(late("was not ready")))) {
                     Ok(connection) => connection,

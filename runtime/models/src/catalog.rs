@@ -97,7 +97,8 @@ impl Catalog {
             let options = &mut facts.options;
             options.context_tokens = options.context_tokens.or(entry.context_tokens);
             options.output_tokens_max = options.output_tokens_max.or(entry.output_tokens_max);
-            (facts.price, facts.source) = (Some(price), source);
+            facts.price = Some(price);
+            facts.source = source;
         }
         let of_provider = || config.prices.get(&format!("{}/*", model.provider()));
         if let Some(price) = names
@@ -105,7 +106,8 @@ impl Catalog {
             .find_map(|name| config.prices.get(*name))
             .or_else(of_provider)
         {
-            (facts.price, facts.source) = (Some(*price), "the configuration");
+            facts.price = Some(*price);
+            facts.source = "the configuration";
         }
         facts
     }

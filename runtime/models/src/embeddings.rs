@@ -132,7 +132,7 @@ impl Embeddings {
         clock: Arc<dyn Clock>,
     ) -> Result<Self, ModelError> {
         let provider = config.provider.clone().unwrap_or_default();
-        let server = EmbeddingsServer::new(&provider, models, (keys, &clock))?;
+        let server = EmbeddingsServer::new(&provider, models, keys, &clock)?;
         Ok(Self {
             provider,
             config,
@@ -154,12 +154,13 @@ impl Embeddings {
     /// Its provider as another configuration describes it, or why it could not be asked then. One of which that says the same
     /// stays as it is. It counts when it is [taken](Self::take).
     pub fn renewed(&self, models: &ModelsConfig) -> Result<Arc<EmbeddingsServer>, ModelError> {
-        let (name, present) = (&self.provider, Arc::clone(&self.server()));
+        let name = &self.provider;
+        let present = Arc::clone(&self.server());
         if models.all_providers().get(name) == Some(&present.config) {
             present.exchange.credentials().renew();
             return Ok(present);
         }
-        let server = EmbeddingsServer::new(name, models, (&self.keys, &self.clock))?;
+        let server = EmbeddingsServer::new(name, models, &self.keys, &self.clock)?;
         Ok(Arc::new(server))
     }
 
@@ -241,7 +242,7 @@ impl Embeddings {
         let body = body.to_string();
         let mut attempts = 0;
         let timeout = server.config.timeout.duration();
-        let all = self.try_until_answered(&server, (&body, texts.len()), &mut attempts);
+        let all = self.try_until_answered(&server, &body, texts.len(), &mut attempts);
         match tokio::time::timeout(timeout, all).await {
             Ok(vectors) => vectors,
             Err(_) => Err(ModelError::Unavailable {
@@ -255,7 +256,8 @@ impl Embeddings {
     async fn try_until_answered(
         &self,
         server: &EmbeddingsServer,
-        (body, texts): (&str, usize),
+        body: &str,
+        texts: usize,
         attempts: &mut u32,
     ) -> Result<CountedVectors, ModelError> {
         let provider = &self.provider;
@@ -325,7 +327,8 @@ impl EmbeddingsServer {
     fn new(
         name: &str,
         models: &ModelsConfig,
-        (keys, clock): (&KeyResolver, &Arc<dyn Clock>),
+        keys: &KeyResolver,
+        clock: &Arc<dyn Clock>,
     ) -> Result<Self, ModelError> {
         let refused = |detail: String| ModelError::Refused {
             provider: name.to_owned(),

@@ -145,7 +145,8 @@ impl Registry {
         let mut new = Known::new(config);
         let mut known = self.known();
         let mut built = std::mem::take(&mut known.built);
-        let (remotes, scripts) = (&known.remotes, &known.config.scripts);
+        let remotes = &known.remotes;
+        let scripts = &known.config.scripts;
         built
             .remotes
             .retain(|name, _| new.remotes.get(name) == remotes.get(name));
@@ -302,7 +303,8 @@ impl Registry {
     fn remote(
         &self,
         built: &mut Built,
-        (name, config): (&str, &ProviderConfig),
+        name: &str,
+        config: &ProviderConfig,
     ) -> Result<Arc<dyn Provider>, ModelError> {
         if let Some(remote) = built.remotes.get(name) {
             return Ok(Arc::clone(&remote.provider));
@@ -321,7 +323,8 @@ impl Registry {
             provider: name.to_owned(),
             detail: error.to_string(),
         })?;
-        let (limiters, credentials) = (remote.limiters(), remote.credentials());
+        let limiters = remote.limiters();
+        let credentials = remote.credentials();
         let provider = Metered::wrap(name, Arc::new(remote), &self.clock);
         let built_remote = BuiltRemote {
             provider: Arc::clone(&provider),
@@ -380,7 +383,7 @@ impl Models for Registry {
             BUILTIN if model.name() == EXTRACT => Ok(Arc::clone(&self.builtin)),
             SCRIPTED => self.script(known, model),
             name => match known.remotes.get(name) {
-                Some(config) => self.remote(&mut known.built, (name, config)),
+                Some(config) => self.remote(&mut known.built, name, config),
                 None => Err(known.unknown(model)),
             },
         }

@@ -249,12 +249,14 @@ impl Provider for Remote {
     }
 
     fn api(&self, model: &ModelName) -> Option<ModelApi> {
-        let (name, config, facts) = (&self.name, &self.config, &self.catalog.facts(model));
+        let name = &self.name;
+        let config = &self.config;
+        let facts = &self.catalog.facts(model);
         Some(target::Target { name, config, facts }.api())
     }
 
     fn objection(&self, request: &ModelRequest) -> Option<String> {
-        passing::objection((&self.name, &self.config), request.raw.as_ref()?)
+        passing::objection(&self.name, &self.config, request.raw.as_ref()?)
     }
 
     fn complete(
@@ -268,7 +270,8 @@ impl Provider for Remote {
                 return Ok(reply);
             }
             let facts = self.catalog.facts(&request.model);
-            let (wanted, limit) = (request.answer_tokens_max, capped_limit(&request, &facts.options));
+            let wanted = request.answer_tokens_max;
+            let limit = capped_limit(&request, &facts.options);
             if limit < wanted {
                 Arc::make_mut(&mut request).answer_tokens_max = limit;
             }

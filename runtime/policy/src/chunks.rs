@@ -79,7 +79,7 @@ impl Account {
     fn spending(&self, now: Timestamp) -> Spending {
         let mut spending = Spending::default();
         for period in Period::ALL {
-            spending.add((period, now), self.spent_at(period, now).unwrap_or_default());
+            spending.add(period, now, self.spent_at(period, now).unwrap_or_default());
         }
         spending
     }
@@ -167,7 +167,7 @@ impl View {
     fn fit(&mut self, budget: &PeriodLimits, worst: WorstCase, now: Timestamp) -> Result<Amount, Lack> {
         let spending = &mut self.spending;
         let most = worst.amount.fit(worst.floor, |of| spending.left(budget, now, of));
-        match spending.shortage((budget, now), most) {
+        match spending.shortage(budget, now, most) {
             Some(shortage) if shortage.cause == Cause::Limit || !self.is_estimate => {
                 Err(Lack::Refused(shortage, most))
             }
@@ -231,7 +231,9 @@ impl Chunk {
     /// Replaces the budget. After a change, no call starts before an exchange has read the journals.
     pub fn set_budget(&mut self, budget: PeriodLimits) {
         if mem::replace(&mut self.budget, budget) != budget {
-            (self.view, self.next_view, self.blocked_at) = (None, None, None);
+            self.view = None;
+            self.next_view = None;
+            self.blocked_at = None;
         }
     }
 
@@ -258,7 +260,7 @@ impl Chunk {
         self.log.pop_if(|(hour, _)| *hour == now.start_of_hour());
         self.log.push((now.start_of_hour(), self.total));
         if let Some(view) = self.view.as_mut().filter(|view| view.hour == now.start_of_hour()) {
-            view.spending.settle((Amount::ZERO, cost), now);
+            view.spending.settle(Amount::ZERO, cost, now);
         }
     }
 
@@ -312,7 +314,8 @@ impl Chunk {
         let mut view = View::of(&account, now);
         let share = self.draw(&mut account, &mut view, now);
         self.ceiling = lowest(self.ceiling, share.reported.plus(share.chunk));
-        (self.next_view, self.ticks) = (Some(view), 0);
+        self.next_view = Some(view);
+        self.ticks = 0;
         // A row that an unconfirmed write has made visible may not be durable yet.
         if self.proposed.replace(share).is_none() && account == before && share == self.stored {
             self.confirm();
@@ -324,7 +327,8 @@ impl Chunk {
     /// Notes that the row of the last [`Self::propose`] is stored.
     pub fn confirm(&mut self) {
         let Some(share) = self.proposed.take() else { return };
-        (self.stored, self.ceiling) = (share, share.reported.plus(share.chunk));
+        self.stored = share;
+        self.ceiling = share.reported.plus(share.chunk);
         self.view = self.next_view.take();
         self.log
             .retain(|(_, total)| !total.minus(share.reported).is_zero());
@@ -375,7 +379,8 @@ impl Chunk {
 
     /// Takes in the journals' sums. They count calls in flight at their worst case, so they are exact only in a calm account.
     fn recount(&self, account: &mut Account, journals: [Amount; 3], now: Timestamp) {
-        let (is_calm, is_new) = (self.is_calm(account), self.is_new_to(account));
+        let is_calm = self.is_calm(account);
+        let is_new = self.is_new_to(account);
         if is_calm {
             (account.spent, account.is_estimate) = Default::default();
         }
@@ -406,7 +411,8 @@ impl Chunk {
 
     /// Draws for each waiting call that fits as a whole, so that two nodes never hold half a call each.
     fn draw(&mut self, account: &mut Account, view: &mut View, now: Timestamp) -> Share {
-        let (mut share, mut is_blocked) = (self.needed(), false);
+        let mut share = self.needed();
+        let mut is_blocked = false;
         for worst in self.wants.iter().filter(|_| self.is_limited()) {
             match view.fit(&self.budget, *worst, now) {
                 Ok(most) if covers(most, |of| account.free(&self.budget, now, of)) => {

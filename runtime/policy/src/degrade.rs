@@ -127,7 +127,8 @@ impl Regulator {
             Reading::Near
         };
         if reading != self.reading {
-            (self.reading, self.since) = (reading, now);
+            self.reading = reading;
+            self.since = now;
         }
         let lasted = now.saturating_sub(self.since);
         let level = match reading {
@@ -136,7 +137,8 @@ impl Regulator {
             _ => return self.level,
         };
         // The next step takes as long again.
-        (self.level, self.since) = (level, now);
+        self.level = level;
+        self.since = now;
         level
     }
 

@@ -51,7 +51,7 @@ pub struct KeyParts {
 }
 
 impl KeyParts {
-    fn of((kind, id): (&str, &str), text: &str) -> Self {
+    fn of(kind: &str, id: &str, text: &str) -> Self {
         Self {
             id: id.to_owned(),
             is_admin: kind == ADMIN,
@@ -73,7 +73,7 @@ impl KeyText {
         let kind = if is_admin { ADMIN } else { USER };
         let body = format!("{PREFIX}_{kind}_{id}_{secret}");
         let text = format!("{body}_{}", checksum(&body));
-        let parts = KeyParts::of((kind, id), &text);
+        let parts = KeyParts::of(kind, id, &text);
         (text, parts)
     }
 
@@ -88,7 +88,7 @@ impl KeyText {
             [PREFIX, kind @ (ADMIN | USER), id, secret]
                 if is_word(id, ID_LETTERS) && is_word(secret, SECRET_LETTERS) =>
             {
-                Ok(KeyParts::of((kind, id), text))
+                Ok(KeyParts::of(kind, id, text))
             }
             _ => Err(KeyTextError),
         }

@@ -138,7 +138,9 @@ impl NodeLease {
 
     /// Ends the lease for good.
     pub fn end(&mut self) {
-        (self.is_over, self.trusted_until, self.pending) = (true, Duration::ZERO, None);
+        self.is_over = true;
+        self.trusted_until = Duration::ZERO;
+        self.pending = None;
     }
 
     /// Whether the lease was expired or ended.

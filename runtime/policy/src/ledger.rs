@@ -198,8 +198,10 @@ impl Ledger {
         let Some(held) = self.held.get_mut(&step_id) else {
             return;
         };
-        let (task_id, lost) = (held.task_id, account::least(held.amount, cost));
-        (held.amount, held.is_asked) = (held.amount.minus(lost), false);
+        let task_id = held.task_id;
+        let lost = account::least(held.amount, cost);
+        held.amount = held.amount.minus(lost);
+        held.is_asked = false;
         self.job.settle(lost, cost);
         self.task(task_id).settle(lost, cost);
     }

@@ -51,7 +51,7 @@ pub struct Spending {
 
 impl Spending {
     /// Adds what was spent before, since the start of the period in which `now` lies.
-    pub fn add(&mut self, (period, now): (Period, Timestamp), amount: Amount) {
+    pub fn add(&mut self, period: Period, now: Timestamp, amount: Amount) {
         self.turn_to(now);
         let (_, spent) = &mut self.spent[period as usize];
         *spent = spent.plus(amount);
@@ -65,7 +65,7 @@ impl Spending {
 
     /// Why a call that may cost this much does not fit into a budget now; nothing where it does. What a call does not need
     /// is not in its way, however much of it was spent.
-    pub fn shortage(&mut self, (budget, now): (&PeriodLimits, Timestamp), worst: Amount) -> Option<Shortage> {
+    pub fn shortage(&mut self, budget: &PeriodLimits, now: Timestamp, worst: Amount) -> Option<Shortage> {
         self.turn_to(now);
         let mut found: Option<Shortage> = None;
         for (period, (start, spent)) in Period::ALL.into_iter().zip(&self.spent) {
@@ -103,7 +103,7 @@ impl Spending {
     }
 
     /// Books what a call has cost, and gives back what was set aside for it.
-    pub fn settle(&mut self, (reserved, cost): (Amount, Amount), now: Timestamp) {
+    pub fn settle(&mut self, reserved: Amount, cost: Amount, now: Timestamp) {
         self.turn_to(now);
         self.reserved = self.reserved.minus(reserved);
         for (_, spent) in &mut self.spent {

@@ -193,7 +193,8 @@ impl Course {
             .iter()
             .find(|evidence| evidence.value >= Evidence::THRESHOLD)
         {
-            let (jobs, trigger) = (rollout.of_candidate.jobs, evidence.trigger.words());
+            let jobs = rollout.of_candidate.jobs;
+            let trigger = evidence.trigger.words();
             self.end(
                 RolloutState::RolledBack,
                 format!("the candidate is worse in {trigger}, after {jobs} of its jobs"),
@@ -269,7 +270,8 @@ impl Course {
 
     /// Ends the rollout.
     pub fn end(&mut self, state: RolloutState, why: String) {
-        (self.rollout.state, self.rollout.why) = (state, why);
+        self.rollout.state = state;
+        self.rollout.why = why;
         self.counted.clear();
         self.closing = None;
         self.rollout.awaited_jobs = 0;

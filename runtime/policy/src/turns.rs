@@ -332,7 +332,8 @@ impl<W> Queue<W> {
     /// How those claims of a tenant wait that have brought such a value; nothing where none does.
     pub fn standing(&self, id: &TenantId, is_meant: impl Fn(&W) -> bool, now: Duration) -> Option<Standing> {
         let tenant = self.tenants.get(id)?;
-        let (mut waiting, mut came) = (0, Duration::MAX);
+        let mut waiting = 0;
+        let mut came = Duration::MAX;
         let mut foremost: Option<(Ticket, &Vec<Scope>)> = None;
         for (scopes, claims) in &tenant.groups {
             for meant in claims.iter().filter(|(_, (_, waiter))| is_meant(waiter)) {
@@ -446,7 +447,8 @@ impl<W> Queue<W> {
     /// Forgets what tenants have had until now.
     fn level_all(&mut self, now: Duration) {
         self.tenants.retain(|id, tenant| {
-            (tenant.had, tenant.counted_at) = (Duration::ZERO, now);
+            tenant.had = Duration::ZERO;
+            tenant.counted_at = now;
             self.order.place(id, tenant);
             !tenant.is_idle()
         });
@@ -457,7 +459,7 @@ impl<W> Queue<W> {
         let known = self.tenants.entry(id.clone());
         let tenant = known.or_insert_with(|| {
             self.number += 1;
-            Tenant::new(self.room.limits.share(id), (now, self.number))
+            Tenant::new(self.room.limits.share(id), now, self.number)
         });
         tenant.count(now);
         let changed = change(tenant);
@@ -543,7 +545,7 @@ impl Room {
 }
 
 impl<W> Tenant<W> {
-    fn new(share: Share, (now, last_turn): (Duration, u64)) -> Self {
+    fn new(share: Share, now: Duration, last_turn: u64) -> Self {
         Self {
             share,
             held: 0,

@@ -134,7 +134,8 @@ impl PgControl {
         // Each `RandomState` has a new random key.
         let id = RandomState::new().hash_one(0).cast_signed();
         let new = row.and_then(|row| row.new.as_ref());
-        let (chains, added) = (&log.chains, &log.added);
+        let chains = &log.chains;
+        let added = &log.added;
         let text = |index: usize| column(added, |entry| entry.texts[index].as_bytes());
         let parameters: [&dyn Parameter; 21] = [
             &id,

@@ -137,7 +137,8 @@ impl Database {
     where
         F: Future<Output = Result<T, StoreError>>,
     {
-        let (clock, mut wait) = (&self.server.clock, WAITS.0);
+        let clock = &self.server.clock;
+        let mut wait = WAITS.0;
         let deadline = clock.mono() + PROMPT;
         let mut is_first = true;
         loop {
@@ -149,7 +150,8 @@ impl Database {
             }
             counter!(RETRIES).increment(1);
             sleep(wait).await;
-            (wait, is_first) = ((wait * 2).min(WAITS.1), false);
+            wait = (wait * 2).min(WAITS.1);
+            is_first = false;
         }
     }
 
@@ -249,7 +251,8 @@ impl Connection {
     where
         F: Future<Output = Result<T, tokio_postgres::Error>>,
     {
-        let (client, server) = (self.client.as_ref(), &self.database.server);
+        let client = self.client.as_ref();
+        let server = &self.database.server;
         let client = client.expect("a connection has its client until it is dropped");
         self.is_busy = true;
         let started = server.clock.mono();

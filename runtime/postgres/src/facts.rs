@@ -144,7 +144,8 @@ impl FactArchive for PgFacts {
     fn is_counted(&self, job_id: JobId, receipt_id: ReceiptId) -> Stored<'_, bool> {
         Box::pin(async move {
             let sql = "SELECT 1 FROM anthill.outcomes WHERE job_id = $1 AND receipt_id = $2";
-            let (job, receipt) = (job_id.as_bytes().as_slice(), receipt_id.as_bytes().as_slice());
+            let job = job_id.as_bytes().as_slice();
+            let receipt = receipt_id.as_bytes().as_slice();
             Ok(!self.0.query(sql, &[&job, &receipt]).await?.is_empty())
         })
     }

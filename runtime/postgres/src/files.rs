@@ -86,10 +86,12 @@ impl PgFiles {
 
     /// Copies the items of a data directory that the database lacks, reads all of them back, and returns their number.
     pub async fn import(database: Database, source: DirectoryFiles) -> Result<u64, StoreError> {
-        let (files, mut count) = (Self::new(database, source), 0);
+        let files = Self::new(database, source);
+        let mut count = 0;
         for kind in KINDS {
             for StoredFile { key, bytes, .. } in files.cache.list(every(kind, None)).await? {
-                let (path, shown) = (files.cache.path(&key), files.cache.path(&key));
+                let path = files.cache.path(&key);
+                let shown = files.cache.path(&key);
                 let content = files.cache.on_disk(move |folder| folder.pack(&path));
                 files.store(&key, bytes, None, content).await?;
                 let id = files.find(&key).await?;
@@ -119,7 +121,8 @@ impl PgFiles {
     ) -> Result<(), StoreError> {
         let database = &self.database;
         let (tenant, kind, digest) = columns(key);
-        let (size, limit) = (bigint(bytes), bytes_max.map(bigint));
+        let size = bigint(bytes);
+        let limit = bytes_max.map(bigint);
         let publish = |draft: Option<Vec<u8>>| async move {
             let sql = "SELECT anthill.publish_file($1, $2, $3, $4, $5, $6)";
             let rows = database
@@ -176,7 +179,8 @@ impl PgFiles {
         }
         let sql = "UPDATE anthill.files SET is_damaged = true WHERE id = $1";
         self.database.execute(sql, &[&id]).await?;
-        let (name, digest) = (kind_name(kind), key.digest);
+        let name = kind_name(kind);
+        let digest = key.digest;
         let detail = format!("the {name} {digest} in the database does not match its digest: send it again");
         Err(StoreError::Corrupt { detail })
     }
@@ -261,7 +265,8 @@ impl FileStore for PgFiles {
 
     fn remove(&self, file: StoredFile) -> Stored<'_, bool> {
         Box::pin(async move {
-            let ((tenant, kind, digest), used_at) = (columns(&file.key), bigint(file.used_at.0));
+            let (tenant, kind, digest) = columns(&file.key);
+            let used_at = bigint(file.used_at.0);
             let removed = self
                 .database
                 .execute(REMOVE, &[&tenant, &kind, &digest, &used_at])

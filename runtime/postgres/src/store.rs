@@ -82,7 +82,8 @@ impl PgStore {
         let digest = Digest::of(node_name.as_bytes());
         let author = i64::from_le_bytes(std::array::from_fn(|index| digest.as_bytes()[index]));
         let written = Arc::<Written>::default();
-        let ((queue, queued), (requests, requested)) = (Queue::new(), mpsc::channel(REQUESTS_MAX));
+        let (queue, queued) = Queue::new();
+        let (requests, requested) = mpsc::channel(REQUESTS_MAX);
         let writer = Writer {
             db: db.reserved().patient(),
             clock: Arc::clone(&clock),
@@ -138,7 +139,8 @@ impl PgStore {
     }
 
     async fn prepare(&self, append: Append) -> Result<Prepared, StoreError> {
-        let (header, needed) = (FrameHeader::of(&append)?, taken_over(&append));
+        let header = FrameHeader::of(&append)?;
+        let needed = taken_over(&append);
         let files = || {
             self.shared
                 .bundle_files
@@ -343,7 +345,8 @@ impl Engine for PgStore {
     fn foreign_frames(&self, job_id: JobId, seqs: Range<u64>) -> Stored<'_, BTreeSet<u64>> {
         Box::pin(async move {
             let sql = "SELECT seq FROM anthill.frames WHERE job_id = $1 AND seq >= $2 AND seq < $3 AND author <> $4";
-            let (start, end) = (bigint(seqs.start), bigint(seqs.end));
+            let start = bigint(seqs.start);
+            let end = bigint(seqs.end);
             let rows = self
                 .db
                 .query(sql, &[&key(&job_id), &start, &end, &self.shared.author])

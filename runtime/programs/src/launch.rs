@@ -83,9 +83,9 @@ impl Host {
             script.flaw,
         );
         advisor.is_noexec = is_noexec(&path) || matches!(site, Site::Copy(copy) if is_noexec(copy));
-        let limits = (&program.may, &places);
+
         let started = if let Site::View(view) = site {
-            let planned = sandbox.in_view(view, limits, &mut command, |name| {
+            let planned = sandbox.in_view(view, &program.may, &places, &mut command, |name| {
                 Some(self.environment.get(name)?.into())
             });
             match planned.and_then(|spawner| spawner.spawn(&mut command, name)) {
@@ -96,7 +96,7 @@ impl Host {
             }
         } else {
             command.env(java::OPTIONS, java::options(scratch.path(), &given));
-            self.spawn_confined(command, name, limits)
+            self.spawn_confined(command, name, &program.may, &places)
         };
         let (spawned, insider) = started.map_err(|error| refused(advisor.explain_start(error)))?;
         let proxy = spawned
@@ -123,13 +123,14 @@ impl Host {
         &self,
         mut command: Command,
         name: &str,
-        limits: (&Permits, &Places<'_>),
+        may: &Permits,
+        places: &Places<'_>,
     ) -> io::Result<(Spawned, Option<Insider>)> {
         let sandbox = self.sandbox()?;
         let runtime = Handle::current();
         let outside = self.keeper.shell().filter(|_| sandbox.holds_signals());
         let name = name.to_owned();
-        sandbox.within(limits, move |spawner| {
+        sandbox.within(may, places, move |spawner| {
             let spawned = {
                 let _within = runtime.enter();
                 spawner.spawn(&mut command, &name)?

@@ -49,7 +49,8 @@ impl Folders {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((0, 0)),
             entries => entries?,
         };
-        let (mut folders, mut bytes) = (0, 0);
+        let mut folders = 0;
+        let mut bytes = 0;
         for entry in entries {
             let folder = entry?.path();
             // Taken anew for each, so that programs can start in between.
@@ -63,7 +64,8 @@ impl Folders {
                 tracing::warn!(folder = %folder.display(), %error, "failed to remove a bundle's files");
                 continue;
             }
-            (folders, bytes) = (folders + 1, bytes + of_folder);
+            folders += 1;
+            bytes += of_folder;
         }
         if !dry_run {
             self.used().retain(|_, hold| Arc::strong_count(hold) > 1);

@@ -166,7 +166,8 @@ async fn serve_client(client: TcpStream, reach: Arc<Reach>) {
     let _ = client.set_nodelay(true);
     let (tx, mut rx) = mpsc::channel::<Transfer>(1);
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
-        let (reach, tx) = (Arc::clone(&reach), tx.clone());
+        let reach = Arc::clone(&reach);
+        let tx = tx.clone();
         async move {
             let is_own = request
                 .uri()
@@ -269,10 +270,8 @@ async fn tunnel(client: OnUpgrade, mut server: TcpStream) {
     let is_complete = {
         let (from_client, to_client) = tokio::io::split(TokioIo::new(client));
         let (from_server, to_server) = server.split();
-        let (up, down) = (
-            pin!(relay(from_client, to_server)),
-            pin!(relay(from_server, to_client)),
-        );
+        let up = pin!(relay(from_client, to_server));
+        let down = pin!(relay(from_server, to_client));
         let (first, rest) = match future::select(up, down).await {
             Either::Left((first, rest)) => (first, rest.left_future()),
             Either::Right((first, rest)) => (first, rest.right_future()),

@@ -303,7 +303,9 @@ impl Running {
         if self.to_tell.is_last && self.to_tell.bytes.is_empty() {
             self.input = None;
         }
-        let (input, to_tell, errors) = (&mut self.input, &self.to_tell.bytes, &mut self.errors);
+        let input = &mut self.input;
+        let to_tell = &self.to_tell.bytes;
+        let errors = &mut self.errors;
         let telling = async {
             match input {
                 Some(input) if !to_tell.is_empty() => input.write(to_tell).await,

@@ -307,7 +307,8 @@ impl Sandbox {
     /// that it answers with is what the thread does afterwards.
     pub(crate) fn within<T: Send + 'static, Then: FnOnce()>(
         &self,
-        (may, places): (&Permits, &Places<'_>),
+        may: &Permits,
+        places: &Places<'_>,
         start: impl FnOnce(Spawner) -> io::Result<(T, Then)> + Send + 'static,
     ) -> io::Result<T> {
         self.check_writable(&may.write)?;
@@ -324,7 +325,8 @@ impl Sandbox {
             .chain(places.workspace)
             .map(Path::to_owned);
         let writable = own.chain(may.write.iter().cloned()).collect();
-        let (may, landlock) = (may.clone(), self.landlock);
+        let may = may.clone();
+        let landlock = self.landlock;
         let (answer, answered) = sync_channel(1);
         let restrict = move || {
             let mut spawner = if has_host_list {

@@ -138,7 +138,8 @@ impl Scratch {
 
     /// Returns whether one of the first files in it has more than this many bytes. Links are not followed.
     pub(crate) fn has_file_over(&self, bytes: u64) -> bool {
-        let (mut open, mut left) = (vec![self.path().to_owned()], ENTRIES_MAX);
+        let mut open = vec![self.path().to_owned()];
+        let mut left = ENTRIES_MAX;
         while let Some(folder) = open.pop() {
             for entry in fs::read_dir(folder).into_iter().flatten().flatten().take(left) {
                 left -= 1;

@@ -132,7 +132,8 @@ async fn a_line_is_heard_up_to_the_bound() {
 
 #[tokio::test]
 async fn all_that_it_says_is_heard_up_to_the_bound() {
-    let (lines, bytes) = (OUTPUT_BYTES_MAX / LINE_BYTES_MAX, LINE_BYTES_MAX - 1);
+    let lines = OUTPUT_BYTES_MAX / LINE_BYTES_MAX;
+    let bytes = LINE_BYTES_MAX - 1;
     let longest = format!("head -c {bytes} /dev/zero | tr '\\0' x; echo");
     let mut program = start(&shell(&format!(
         "for line in $(seq {lines}); do {longest}; done; echo"
@@ -408,7 +409,8 @@ async fn many_first_starts_at_once_all_find_their_files() {
     let host = Arc::new(host(folder.path()));
     let mut starts = tokio::task::JoinSet::new();
     for number in 0..8 {
-        let (host, files) = (Arc::clone(&host), Arc::clone(&files));
+        let host = Arc::clone(&host);
+        let files = Arc::clone(&files);
         starts.spawn(async move {
             let program = Program::new(vec![format!("programs/{number}")]);
             let mut process = host.start(&program, &files, &Vec::new()).expect("it starts");

@@ -191,7 +191,8 @@ impl Warden {
         // Where a program starts thousands of others, each look would come too late. Who may not do this is held by the
         // limit on processes of a user instead, which does not bind those who may.
         let _ = setpriority_process(None, HIGHEST);
-        let (mut before, mut glances) = (glance(), 0);
+        let mut before = glance();
+        let mut glances = 0;
         // The first sweep does not wait.
         let mut since_sweep = GLANCES_PER_LOOK;
         while let Some((programs, ended)) = self.pause() {
@@ -207,7 +208,8 @@ impl Warden {
             }
             let processes = processes();
             if is_look {
-                (before, glances) = (now, 0);
+                before = now;
+                glances = 0;
                 look_at_all(&programs, &processes);
             }
             if is_sweep {
@@ -464,7 +466,8 @@ fn look(program: &Watched, own: &[Process]) {
     };
     let disk = || {
         too_much_in(
-            (&program.written, nameless_bytes(own)),
+            &program.written,
+            nameless_bytes(own),
             program.may.disk_mib,
             FILES_MAX,
             || growth(program),
@@ -521,7 +524,8 @@ fn growth(program: &Watched) -> u64 {
 
 /// What of some folders' files is too much, beside some bytes elsewhere: their bytes, or their number.
 fn too_much_in(
-    (folders, mut bytes): (&[PathBuf], u64),
+    folders: &[PathBuf],
+    mut bytes: u64,
     mib_max: u32,
     files_max: usize,
     growth: impl Fn() -> u64,
@@ -533,7 +537,8 @@ fn too_much_in(
     let hidden = || Some("files in a directory that cannot be measured".to_owned());
     let too_large =
         |bytes| (bytes > u64::from(mib_max) * MIB).then(|| format!("more than {mib_max} MiB in files"));
-    let (mut files, mut open) = (0, folders.to_vec());
+    let mut files = 0;
+    let mut open = folders.to_vec();
     while let Some(folder) = open.pop() {
         let entries = match fs::read_dir(folder) {
             Err(error) if is_hidden(&error) => return hidden(),

@@ -232,7 +232,8 @@ impl Reader {
     }
 
     fn reject(&mut self, offset: usize, message: impl Into<String>) {
-        let (line, message) = (self.line(offset), message.into());
+        let line = self.line(offset);
+        let message = message.into();
         self.flaws.push(Flaw { line, message });
     }
 
@@ -259,7 +260,8 @@ impl Reader {
     }
 
     fn rule(&mut self, form: Spanned<RuleForm>) -> Rule {
-        let (offset, form) = (form.span().start, form.into_inner());
+        let offset = form.span().start;
+        let form = form.into_inner();
         if let Err(problem) = self.check_rule(&form).and_then(|()| check_terms(&form)) {
             self.reject(offset, format!("rule `{}`: {problem}", form.name));
         }
@@ -276,7 +278,10 @@ impl Reader {
         let quorum = form.quorum.unwrap_or(1);
         let expires = form.expires.unwrap_or(PolicyRuling::EXPIRES);
         let source = form.when.map(Spanned::into_inner);
-        let (tools, decision, message, approvers) = (form.tools, form.decision, form.message, form.approvers);
+        let tools = form.tools;
+        let decision = form.decision;
+        let message = form.message;
+        let approvers = form.approvers;
         let fields = json!([
             name, tools, source, decision, message, quorum, approvers, expires.0
         ]);
@@ -325,7 +330,8 @@ impl Reader {
     }
 
     fn test(&mut self, test: Spanned<Case>) -> Case {
-        let (offset, mut test) = (test.span().start, test.into_inner());
+        let offset = test.span().start;
+        let mut test = test.into_inner();
         if test.tool.is_empty() || test.expect.is_none() {
             self.reject(offset, "the test is incomplete; set `tool` and `expect`");
         }

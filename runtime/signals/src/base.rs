@@ -67,7 +67,7 @@ pub use anthill_contracts::knowledge::report::{
 };
 pub use curate::Mergeable;
 pub use cut::Snapshot;
-pub use external::ExternalRecall;
+pub use external::{ExternalRecall, LessonOrigin};
 pub use holdings::{Builtin, Opening, Revoked};
 pub use learn::{Concluded, Contributed, Contribution, Refusal};
 pub use report::Query;
@@ -180,7 +180,8 @@ impl KnowledgeBase {
     /// Returns whether a tenant of this node may read a signal.
     pub fn is_readable(&self, signal: SignalId, tenant: u128) -> bool {
         let tenants = BTreeSet::from([tenant]);
-        let (reader, mut claims) = (self.held.audience(&tenants), self.held.replica.claims(signal));
+        let reader = self.held.audience(&tenants);
+        let mut claims = self.held.replica.claims(signal);
         claims.any(|claim| reader.serves(claim.author) || reader.sees(claim.author, claim.share))
     }
 

@@ -99,7 +99,8 @@ impl<R: Read + Seek> Archive<R> {
     /// Lists the entries. A link to a directory is replaced by the files in that directory.
     pub fn list(&mut self) -> Result<Vec<ArchiveEntry>, StoreError> {
         let limits = self.limits;
-        let (mut tree, mut total) = (Tree::default(), 0_u64);
+        let mut tree = Tree::default();
+        let mut total = 0_u64;
         members::each(&mut self.source, limits.bytes_max, &mut |number, member| {
             if number >= MEMBERS_MAX {
                 return Err(invalid(format!("it has more than {MEMBERS_MAX} entries")));

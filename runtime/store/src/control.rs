@@ -20,7 +20,8 @@ impl StoredRow {
         if self.hash == hash_of(space, &self.row) {
             return Ok(self.row);
         }
-        let (space, name) = (space.as_str(), self.row.name);
+        let space = space.as_str();
+        let name = self.row.name;
         let detail = format!("`{source}`: checksum mismatch in row `{space}/{name}`");
         Err(StoreError::Corrupt { detail })
     }
@@ -36,7 +37,8 @@ impl StoredRow {
 
 /// Returns a row with the version that a swap gives it, or `None` if no stored row can have its version.
 pub fn successor(row: ControlRow) -> Result<Option<ControlRow>, StoreError> {
-    let (name, value) = (row.name.len(), row.value.len());
+    let name = row.name.len();
+    let value = row.value.len();
     if !(1..=ControlRow::NAME_BYTES_MAX).contains(&name) || value > ControlRow::VALUE_BYTES_MAX {
         let detail = format!(
             "invalid record size: the name has {name} bytes and the value {value}; the limits are {} and {}",

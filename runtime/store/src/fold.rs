@@ -168,7 +168,8 @@ impl JobFold {
 
     /// The job's row, once it was submitted.
     pub fn job(&self) -> Option<JobRow> {
-        let (state, spec) = (&self.state, self.state.spec.as_ref()?);
+        let state = &self.state;
+        let spec = self.state.spec.as_ref()?;
         let (tasks, tasks_succeeded) = state.task_counts();
         Some(JobRow {
             job_id: state.job_id,
@@ -225,7 +226,8 @@ impl JobFold {
 
     /// The row of the task at a position, in the order in which tasks became known.
     pub fn task(&self, position: usize) -> TaskRow {
-        let (task_id, task) = (self.state.tasks.id_at(position), &self.state.tasks[position]);
+        let task_id = self.state.tasks.id_at(position);
+        let task = &self.state.tasks[position];
         let times = self.times.get(position).copied().unwrap_or_default();
         TaskRow {
             task_id,
@@ -292,7 +294,10 @@ impl JobFold {
     /// Takes the next frame in.
     pub fn apply(&mut self, frame: Frame, delta: &mut Delta) {
         assert_eq!(frame.seq, self.seq + 1, "a journal is folded frame by frame");
-        (self.seq, self.head, self.epoch, self.updated_at) = (frame.seq, frame.hash, frame.epoch, frame.at);
+        self.seq = frame.seq;
+        self.head = frame.hash;
+        self.epoch = frame.epoch;
+        self.updated_at = frame.at;
         for event in frame.events {
             let changed = self.state.apply(&event);
             let is_start = matches!(event, JobEvent::TaskStarted { .. });
@@ -303,7 +308,7 @@ impl JobFold {
                 }
             }
             self.note_calls(frame.at, delta);
-            self.list(event, (frame.at, changed.first().copied()), delta);
+            self.list(event, frame.at, changed.first().copied(), delta);
             delta.tasks.extend(changed);
         }
     }
@@ -341,7 +346,7 @@ impl JobFold {
     }
 
     /// Hands out what an event adds to the lists that only grow. `changed` is the task that it has changed, if any.
-    fn list(&mut self, event: JobEvent, (at, changed): (Timestamp, Option<usize>), delta: &mut Delta) {
+    fn list(&mut self, event: JobEvent, at: Timestamp, changed: Option<usize>, delta: &mut Delta) {
         match event {
             JobEvent::JobSubmitted { .. } => {
                 self.submitted_at.get_or_insert(at);
@@ -375,7 +380,7 @@ impl JobFold {
             }
             JobEvent::StepRecorded { task_id, step } => {
                 let details = step.details.as_deref();
-                let entry = |key: Digest, id: [u8; 16]| self.answer_entry(&step, (key, id), at);
+                let entry = |key: Digest, id: [u8; 16]| self.answer_entry(&step, key, id, at);
                 let names = details.into_iter().flat_map(|details| &details.names);
                 delta
                     .memos
@@ -483,12 +488,7 @@ impl JobFold {
     }
 
     /// Returns a model's answer under a key. A task has many such entries, so `id` takes the place of the task's.
-    fn answer_entry(
-        &self,
-        step: &StepRecord,
-        (key, id): (Digest, [u8; 16]),
-        at: Timestamp,
-    ) -> Option<MemoEntry> {
+    fn answer_entry(&self, step: &StepRecord, key: Digest, id: [u8; 16], at: Timestamp) -> Option<MemoEntry> {
         Some(MemoEntry {
             key,
             tenant: self.state.spec.as_ref()?.tenant.clone(),
@@ -505,7 +505,8 @@ impl JobFold {
 
     /// Finished work, as a later job finds it.
     fn memo(&self, position: usize, key: Digest, at: Timestamp) -> Option<MemoEntry> {
-        let (task, spec) = (&self.state.tasks[position], self.state.spec.as_ref()?);
+        let task = &self.state.tasks[position];
+        let spec = self.state.spec.as_ref()?;
         let memo = Memo {
             job_id: self.state.job_id,
             task_id: self.state.tasks.id_at(position),

@@ -37,7 +37,8 @@ impl NodeDirectory {
     /// Marks a locked directory as a node's, durably, or replaces the marker's note.
     pub fn mark(dir: &Path, note: &str) -> Result<(), StoreError> {
         let text = format!("The jobs of this directory are in a PostgreSQL database.\n{note}");
-        let (draft, file) = (dir.join(format!(".tmp-{NODE_MARKER}")), dir.join(NODE_MARKER));
+        let draft = dir.join(format!(".tmp-{NODE_MARKER}"));
+        let file = dir.join(NODE_MARKER);
         let written =
             directory::write_synced(&draft, text.as_bytes()).and_then(|()| fs::rename(&draft, &file));
         written.map_err(|error| io_failure(&file, &error))?;

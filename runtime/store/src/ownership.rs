@@ -50,7 +50,8 @@ impl TenantIndex {
 pub fn normalized(node_id: NodeId, rows: Vec<Assignment>) -> Vec<Assignment> {
     let rows = rows.into_iter().map(|mut row| {
         if row.owner.is_some() {
-            (row.owner, row.wake_at) = (Some(node_id), None);
+            row.owner = Some(node_id);
+            row.wake_at = None;
         } else if is_blank(&row) {
             row = Assignment::new(row.job_id, row.tenant);
         }
@@ -114,7 +115,8 @@ impl Tables {
     pub fn poll(&mut self, poll: Poll) -> Polled {
         if let Some(((heartbeat, _), renewal)) = self.nodes.get_mut(&poll.node_id).zip(poll.renewal) {
             heartbeat.renewals += 1;
-            (heartbeat.applied, heartbeat.jobs) = (renewal.applied, renewal.jobs);
+            heartbeat.applied = renewal.applied;
+            heartbeat.jobs = renewal.jobs;
         }
         let mut nodes: Vec<_> = self.nodes.values().map(|(heartbeat, _)| *heartbeat).collect();
         nodes.sort_by_key(|node| node.rank);
@@ -142,7 +144,8 @@ impl Tables {
         let rows = self.owned().into_iter().filter(|row| row.owner == Some(node_id));
         let freed = rows.map(|mut row| {
             let job_id = row.job_id;
-            (row.owner, row.wake_at) = (None, Some(Timestamp(0)));
+            row.owner = None;
+            row.wake_at = Some(Timestamp(0));
             row.deaths += deaths;
             self.put(row);
             job_id
@@ -152,7 +155,9 @@ impl Tables {
 
     /// Makes a node the owner of a job, unless another node owns it.
     pub fn acquire(&mut self, acquisition: &Acquisition) -> Result<Acquired, StoreError> {
-        let (node_id, job_id, tenant) = (acquisition.node_id, acquisition.job_id, &acquisition.tenant);
+        let node_id = acquisition.node_id;
+        let job_id = acquisition.job_id;
+        let tenant = &acquisition.tenant;
         self.check_live(node_id)?;
         // Counted only under a limit: a daemon that starts acquires all open jobs at once.
         let running = || self.tenants.get(tenant).map_or(0, TenantIndex::slots_taken);
@@ -259,7 +264,8 @@ impl Tables {
     }
 
     fn grant(&mut self, node_id: NodeId, mut row: Assignment) -> Assignment {
-        (row.owner, row.wake_at) = (Some(node_id), None);
+        row.owner = Some(node_id);
+        row.wake_at = None;
         self.put(row.clone());
         row
     }

@@ -31,7 +31,8 @@ impl Recent {
     pub fn keep(&self, blobs: Vec<Blob>) {
         let mut kept = self.lock();
         for blob in blobs {
-            let (digest, bytes) = (blob.digest(), blob.bytes().len());
+            let digest = blob.digest();
+            let bytes = blob.bytes().len();
             if bytes > BODY_BYTES_MAX || kept.bodies.contains_key(&digest) {
                 continue;
             }

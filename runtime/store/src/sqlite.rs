@@ -203,7 +203,8 @@ impl SqliteStore {
     /// Runs one stage of a check of the whole data directory, on connections of its own. Closing the store ends it with an error.
     pub async fn check(&self, stage: CheckStage) -> Result<Option<Damage>, StoreError> {
         let owner = self.owner()?;
-        let (checker, readers) = (Arc::clone(&owner.checker), Arc::clone(&self.readers));
+        let checker = Arc::clone(&owner.checker);
+        let readers = Arc::clone(&self.readers);
         let (damage, of_views) = on_disk(move || {
             let damage = checker.check(readers.dir(), stage)?;
             let of_views = match (stage, &damage) {
@@ -353,7 +354,8 @@ impl SqliteStore {
 
     /// Opens the journals to look through them for what can be given back.
     async fn open_sweep(&self) -> Result<Sweep, StoreError> {
-        let (readers, folder) = (Arc::clone(&self.readers), Arc::clone(&self.folder));
+        let readers = Arc::clone(&self.readers);
+        let folder = Arc::clone(&self.folder);
         on_disk(move || Sweep::open(readers.dir(), folder)).await
     }
 
@@ -453,7 +455,8 @@ impl JournalStore for SqliteStore {
         Box::pin(async move {
             let owner = self.owner()?;
             owner.health.check()?;
-            let (recent, blobs) = (Arc::clone(&owner.recent), append.blobs.clone());
+            let recent = Arc::clone(&owner.recent);
+            let blobs = append.blobs.clone();
             let prepared = self
                 .prepare(append)
                 .await

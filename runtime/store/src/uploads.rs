@@ -219,7 +219,7 @@ impl UploadFolder {
         directory::create(&home)?;
         if !touch(&place) {
             sync(&unpacked.paths(&draft.0))?;
-            self.keep(tenant, (&place, unpacked.bytes), bytes_max, || {
+            self.keep(tenant, &place, unpacked.bytes, bytes_max, || {
                 match fs::rename(&draft.0, &place) {
                     // Another caller has sent the same documents in the meantime.
                     Err(_) if place.is_dir() => Ok(()),
@@ -241,7 +241,8 @@ impl UploadFolder {
     fn keep(
         &self,
         tenant: &TenantId,
-        (place, bytes): (&Path, u64),
+        place: &Path,
+        bytes: u64,
         bytes_max: Option<u64>,
         put: impl FnOnce() -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
@@ -309,7 +310,8 @@ fn update(sizes: &mut Sizes, homes: &[PathBuf]) -> Result<(), StoreError> {
 
 /// Bytes of a file, or of all files below a folder. What is removed meanwhile has none.
 fn bytes_of(place: &Path) -> u64 {
-    let (mut places, mut bytes) = (vec![place.to_owned()], 0_u64);
+    let mut places = vec![place.to_owned()];
+    let mut bytes = 0_u64;
     while let Some(place) = places.pop() {
         match fs::symlink_metadata(&place) {
             Ok(about) if about.is_dir() => {

@@ -185,7 +185,8 @@ impl Haystack {
         takes: &dyn Fn(Found) -> bool,
         work_max: u64,
     ) -> (Option<Found>, u64) {
-        let (letters, needle) = (self.letters.as_bytes(), quotation.letters.as_bytes());
+        let letters = self.letters.as_bytes();
+        let needle = quotation.letters.as_bytes();
         let finder = Finder::new(needle);
         let mut work = (letters.len() + needle.len()) as u64;
         let mut from = 0;
@@ -281,17 +282,18 @@ impl Comparison<'_> {
     fn run(&mut self) -> Option<usize> {
         while self.at.1 < self.here.len() {
             self.steps += 1;
-            let (there, here) = (letter(self.there, self.at.0)?, letter(self.here, self.at.1)?);
+            let there = letter(self.there, self.at.0)?;
+            let here = letter(self.here, self.at.1)?;
             if same(there, here) {
                 self.at = (self.at.0 + 1, self.at.1 + 1);
             } else if there == BROKEN {
                 self.at = (
                     self.at.0 + 1,
-                    self.at.1 + broken(self.there, self.at.0, (self.here, self.at.1))?,
+                    self.at.1 + broken(self.there, self.at.0, self.here, self.at.1)?,
                 );
             } else if here == BROKEN {
                 self.at = (
-                    self.at.0 + broken(self.here, self.at.1, (self.there, self.at.0))?,
+                    self.at.0 + broken(self.here, self.at.1, self.there, self.at.0)?,
                     self.at.1 + 1,
                 );
             } else if there == '\n' && is_seam(self.there, self.at.0) {
@@ -317,7 +319,7 @@ fn same(one: char, other: char) -> bool {
 
 /// How many signs of the other text stand for a hyphen at a line's end: a hyphen, a hyphen and white space, or none
 /// where it parts a word. Numbers are never put together, and neither are names before a capital.
-fn broken(own: &[Sign], at: usize, (other, place): (&[Sign], usize)) -> Option<usize> {
+fn broken(own: &[Sign], at: usize, other: &[Sign], place: usize) -> Option<usize> {
     if letter(other, place) == Some('-') {
         let white = letter(other, place + 1).is_some_and(|next| matches!(next, ' ' | '\n'));
         return Some(1 + usize::from(white));
@@ -336,7 +338,8 @@ fn is_seam(signs: &[Sign], at: usize) -> bool {
         return false;
     };
     let fits = |letter: char| script::is_unspaced(letter) || !letter.is_alphanumeric();
-    let (unspaced_before, unspaced_after) = (script::is_unspaced(before), script::is_unspaced(after));
+    let unspaced_before = script::is_unspaced(before);
+    let unspaced_after = script::is_unspaced(after);
     fits(before) && fits(after) && (unspaced_before || unspaced_after)
 }
 

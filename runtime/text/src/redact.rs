@@ -119,7 +119,7 @@ impl Redactor {
         }
         match self.found(bytes) {
             found if found.is_empty() => bytes.into(),
-            found => self.without(&found, (bytes, "")).into(),
+            found => self.without(&found, bytes, "").into(),
         }
     }
 
@@ -127,7 +127,7 @@ impl Redactor {
     fn found(&self, text: &[u8]) -> Vec<Found> {
         let mut found = Vec::new();
         if let Some(forms) = &self.forms {
-            look(forms, (text, &Range::<usize>::clone), LAYERS, &mut found);
+            look(forms, text, &Range::<usize>::clone, LAYERS, &mut found);
         }
         found.sort_by_key(|found| found.place.end);
         let mut apart = Vec::new();
@@ -138,11 +138,7 @@ impl Redactor {
     }
 
     /// A text with names in the place of these secrets, each between these marks.
-    fn without<'a>(
-        &self,
-        found: impl IntoIterator<Item = &'a Found>,
-        (text, mark): (&[u8], &str),
-    ) -> Vec<u8> {
+    fn without<'a>(&self, found: impl IntoIterator<Item = &'a Found>, text: &[u8], mark: &str) -> Vec<u8> {
         let mut clean = Vec::with_capacity(text.len());
         let mut end = 0;
         for Found { place, form } in found {
@@ -163,8 +159,8 @@ impl Redactor {
         let by_parts = self.cleaned_json(text, &found);
         let clean = match by_parts.or_else(|| self.cleaned_lines(text, &found)) {
             // What was written in another way may only now be known.
-            Some(text) => self.without(&self.found(text.as_bytes()), (text.as_bytes(), "")),
-            None => self.without(&found, (text.as_bytes(), "")),
+            Some(text) => self.without(&self.found(text.as_bytes()), text.as_bytes(), ""),
+            None => self.without(&found, text.as_bytes(), ""),
         };
         Some(String::from_utf8_lossy(&clean).into_owned())
     }
@@ -191,7 +187,7 @@ impl Redactor {
         let is_more = |found: &&Found| holds_quotation_mark(&text[found.place.clone()]);
         let is_changed = found.iter().any(|found| is_more(&found));
         if is_changed {
-            let changed = self.without(found.iter().filter(is_more), (text, "\""));
+            let changed = self.without(found.iter().filter(is_more), text, "\"");
             value = serde_json::from_slice(&changed).ok()?;
         }
         (self.clean(&mut value) || is_changed).then(|| value.to_string())
@@ -240,26 +236,27 @@ fn holds_quotation_mark(part: &[u8]) -> bool {
 }
 
 /// Looks for forms of secrets in a text, and in what it says where this many layers of signs stand for others.
-fn look(forms: &AhoCorasick, (text, whence): (&[u8], &Whence<'_>), layers: usize, found: &mut Vec<Found>) {
-    found.extend(within(forms, (text, whence), BYTES_MIN));
+fn look(forms: &AhoCorasick, text: &[u8], whence: &Whence<'_>, layers: usize, found: &mut Vec<Found>) {
+    found.extend(within(forms, text, whence, BYTES_MIN));
     if let Some(bare) = written::bare(text) {
         let in_text = |place: &Range<usize>| whence(&bare.place(place));
-        found.extend(within(forms, (&bare.letters, &in_text), BARE_BYTES_MIN));
+        found.extend(within(forms, &bare.letters, &in_text, BARE_BYTES_MIN));
     }
     if layers > 0
         && let Some(read) = written::signs(text)
     {
         let in_text = |place: &Range<usize>| whence(&read.place(place));
-        look(forms, (&read.letters, &in_text), layers - 1, found);
+        look(forms, &read.letters, &in_text, layers - 1, found);
     }
 }
 
 /// The forms of at least this length that stand in a text.
-fn within(forms: &AhoCorasick, (text, whence): (&[u8], &Whence<'_>), bytes_min: usize) -> Vec<Found> {
+fn within(forms: &AhoCorasick, text: &[u8], whence: &Whence<'_>, bytes_min: usize) -> Vec<Found> {
     let mut apart = Vec::new();
     for form in forms.find_overlapping_iter(text) {
         if form.range().len() >= bytes_min {
-            let (place, form) = (form.range(), form.pattern().as_usize());
+            let place = form.range();
+            let form = form.pattern().as_usize();
             add(&mut apart, Found { place, form });
         }
     }

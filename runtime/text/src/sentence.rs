@@ -67,12 +67,15 @@ fn bounds(text: &str) -> Vec<usize> {
 /// Adds a sentence, in parts where only spaces end sentences in its script.
 fn push_spaced<'a>(out: &mut Vec<(usize, &'a str)>, text: &'a str, range: std::ops::Range<usize>) {
     let mut start = range.start;
-    let (mut chars, mut syllabic) = (0_usize, 0_usize);
+    let mut chars = 0_usize;
+    let mut syllabic = 0_usize;
     for (at, letter) in text[range.clone()].char_indices() {
         if letter == ' ' && chars >= SPACED_CHARS_MIN && syllabic * 2 > chars {
             let end = range.start + at;
             push_trimmed(out, text, start..end);
-            (start, chars, syllabic) = (end, 0, 0);
+            start = end;
+            chars = 0;
+            syllabic = 0;
         }
         chars += 1;
         syllabic += usize::from(script::is_syllabic(letter));

@@ -5,7 +5,8 @@ pub fn expand<E>(
     template: &str,
     mut value: impl FnMut(&str, Option<&str>) -> Result<String, E>,
 ) -> Result<String, E> {
-    let (mut text, mut rest) = (String::new(), template);
+    let mut text = String::new();
+    let mut rest = template;
     while let Some((before, opened)) = rest.split_once("${")
         && let Some((inner, after)) = opened.split_once('}')
     {

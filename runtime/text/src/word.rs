@@ -82,7 +82,8 @@ impl Language {
     /// The language of a text.
     pub fn of(text: &str) -> &'static Self {
         let plain = normal(text);
-        let (mut counts, mut words) = (vec![0_usize; KNOWN.len()], 0);
+        let mut counts = vec![0_usize; KNOWN.len()];
+        let mut words = 0;
         for word in plain.unicode_words().take(SAMPLE_WORDS) {
             words += 1;
             for place in FUNCTION_WORDS
@@ -235,7 +236,8 @@ impl Terms<'_> {
             };
             self.groups(&rest[start..at]);
             rest = &rest[at + skipped..];
-            (start, at) = (0, 0);
+            start = 0;
+            at = 0;
         }
         self.groups(&rest[start..]);
     }
@@ -267,7 +269,8 @@ impl Terms<'_> {
 
 /// How many words a text has, where scripts without spaces count two characters as a word.
 pub fn count(text: &str) -> usize {
-    let (mut words, mut letters) = (0, 0);
+    let mut words = 0;
+    let mut letters = 0;
     for word in text.unicode_words() {
         if word.starts_with(script::is_unspaced) {
             letters += word.chars().count();

@@ -314,7 +314,7 @@ impl FolderSources {
             let last = scan.segment_at(end);
             // Each stretch is looked at once, with all that it says.
             if looked_at.replace((first, last)) != Some((first, last)) {
-                found = self.find_exactly(path, (scan, first, last), wanted);
+                found = self.find_exactly(path, scan, first, last, wanted);
             }
             found.is_some()
         };
@@ -327,7 +327,9 @@ impl FolderSources {
     fn find_exactly(
         &self,
         path: &str,
-        (scan, first, last): (&Scan, usize, usize),
+        scan: &Scan,
+        first: usize,
+        last: usize,
         wanted: &Quotation<'_>,
     ) -> Option<Result<(Place, String), SourceError>> {
         let mut spread: Option<Spread> = None;

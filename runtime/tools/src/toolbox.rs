@@ -152,7 +152,7 @@ impl Toolbox for StandardToolbox {
             // Tools of the bundle come first: a job that began with one keeps it, even if the node has one of that name
             // now.
             if let (Some(tool), Some(own)) = (context.own.tools.get(&call.tool), &self.own) {
-                let output = own.run(&context, (tool, &call)).await;
+                let output = own.run(&context, tool, &call).await;
                 // Their names have no bound.
                 count("of_bundle", if output.ok { "ok" } else { "refused" });
                 return output;
@@ -165,7 +165,8 @@ impl Toolbox for StandardToolbox {
                 let Called { text, edit } = Arc::clone(copy).call(call.tool.clone(), call.args).await;
                 count(&call.tool, if text.is_ok() { "ok" } else { "refused" });
                 let output = text.map_or_else(ToolOutput::failure, ToolOutput::success);
-                let (has_edited, edit) = (edit.is_some(), edit.map(Box::new));
+                let has_edited = edit.is_some();
+                let edit = edit.map(Box::new);
                 return ToolOutput {
                     edit,
                     has_edited,
@@ -176,7 +177,8 @@ impl Toolbox for StandardToolbox {
                 count("unknown", "refused");
                 return ToolOutput::failure(format!("there is no tool `{}`", call.tool));
             };
-            let (work, views) = (Arc::clone(tool), Arc::clone(&self.views));
+            let work = Arc::clone(tool);
+            let views = Arc::clone(&self.views);
             let ran = tokio::task::spawn_blocking(move || {
                 // `search` needs parsed documents, so it stays with the job's inputs.
                 let copy = context.workspace.filter(|_| call.tool != Search::NAME);
@@ -203,7 +205,7 @@ impl Toolbox for StandardToolbox {
                 let message = format!("this node has no write tool `{}`", call.tool);
                 return WriteOutcome::Blocked(AgentFailure::defect(message));
             };
-            let outcome = own.write(&context, (tool, &call), step).await;
+            let outcome = own.write(&context, tool, &call, step).await;
             if step == WriteStep::Send {
                 let is_done = matches!(outcome, WriteOutcome::Done(_));
                 count("of_bundle", if is_done { "ok" } else { "refused" });

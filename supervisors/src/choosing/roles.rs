@@ -67,12 +67,10 @@ impl Chooser<'_> {
         node: &PlanNode,
         bundle: &mut Bundle,
     ) -> Result<(String, Choice), UserError> {
-        let (needs, input) = (
-            node.needs.as_deref().cloned().unwrap_or_default(),
-            input_of(plan, node),
-        );
+        let needs = node.needs.as_deref().cloned().unwrap_or_default();
+        let input = input_of(plan, node);
         let cards = self.cards(bundle, input);
-        let list = shortlist(&cards, &needs, |card| self.obstacle(card, (node, input), &needs));
+        let list = shortlist(&cards, &needs, |card| self.obstacle(card, node, input, &needs));
         if list.admitted.is_empty() {
             let reasons: Vec<String> = list
                 .rejected
@@ -101,10 +99,8 @@ impl Chooser<'_> {
             .into_iter()
             .zip(&list.admitted)
             .map(|((name, record), card)| {
-                let (model, stated) = (
-                    self.spec.usual_model(Some(&card.role)),
-                    card.card.cost.map_or(0.0, |cost| cost.0 as f64),
-                );
+                let model = self.spec.usual_model(Some(&card.role));
+                let stated = card.card.cost.map_or(0.0, |cost| cost.0 as f64);
                 let typical = if card.role.run == Run::Model {
                     self.cost(model, TYPICAL_CALL)
                 } else {
@@ -118,7 +114,9 @@ impl Chooser<'_> {
                 }
             });
         let (taken, mut choice) = weigh(
-            (Subject::Role, Some(node), scope.clone()),
+            Subject::Role,
+            Some(node),
+            scope.clone(),
             &candidates.collect::<Vec<_>>(),
             "its card is the most similar",
         );
@@ -134,13 +132,9 @@ impl Chooser<'_> {
     }
 
     /// Returns the first gate that a role does not pass.
-    fn obstacle(
-        &self,
-        card: &RoleCard,
-        (node, input): (&PlanNode, RoleInput),
-        needs: &Needs,
-    ) -> Option<String> {
-        let (spec, role) = (self.spec, &*card.role);
+    fn obstacle(&self, card: &RoleCard, node: &PlanNode, input: RoleInput, needs: &Needs) -> Option<String> {
+        let spec = self.spec;
+        let role = &*card.role;
         let is_worker = matches!(role.run, Run::Worker(_));
         let origin = Origin {
             tenant: spec.tenant.clone(),

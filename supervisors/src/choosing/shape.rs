@@ -74,7 +74,9 @@ impl Chooser<'_> {
         } else {
             [FAN_OUT, SINGLE, WIDTH, DEBATE]
         };
-        let (mut names, mut options, mut problem) = (Vec::new(), Vec::new(), None);
+        let mut names = Vec::new();
+        let mut options = Vec::new();
+        let mut problem = None;
         for name in order {
             let Some(mut plan) = plan_of(name, &job.bundle) else {
                 continue;
@@ -114,7 +116,7 @@ impl Chooser<'_> {
         let candidates: Vec<Candidate> = records
             .map(|((name, record), option)| self.candidate(name, record, option))
             .collect();
-        let (taken, choice) = weigh((Subject::Shape, None, scope), &candidates, at_first);
+        let (taken, choice) = weigh(Subject::Shape, None, scope, &candidates, at_first);
         let mut job = options.swap_remove(taken).job;
         job.choices.insert(0, choice);
         Ok(job)
@@ -126,8 +128,9 @@ impl Chooser<'_> {
 
     /// Estimates an option, or says why its plan does not fit the job.
     fn estimate(&self, job: Chosen, name: &str) -> Result<Estimated, UserError> {
-        let (roles, plan) = (job.roles(self.roles)?, &job.bundle.plans[name]);
-        if let Some(flaw) = planner::validate(plan, &job.spec, (&roles, self.documents())).first() {
+        let roles = job.roles(self.roles)?;
+        let plan = &job.bundle.plans[name];
+        if let Some(flaw) = planner::validate(plan, &job.spec, &roles, self.documents()).first() {
             return Err(UserError::new(
                 &codes::SPEC_VALUE,
                 format!("invalid plan: {flaw}"),
@@ -141,7 +144,9 @@ impl Chooser<'_> {
             price: &|_| None,
             window: &|_| None,
         };
-        let (mut tokens, mut of_tokens, mut of_cards) = ([0.0; 2], 0.0, 0.0);
+        let mut tokens = [0.0; 2];
+        let mut of_tokens = 0.0;
+        let mut of_cards = 0.0;
         for node in costing.nodes(&planner::expand(plan, &job.bundle).0) {
             let role = node
                 .role

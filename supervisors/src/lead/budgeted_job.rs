@@ -175,7 +175,8 @@ impl BudgetedJob {
             .check()
             .map_err(|broken| format!("budget: {broken:?}"))?;
         if self.ledger.committed() != self.spent {
-            let (ledger, state) = (self.ledger.committed(), self.spent);
+            let ledger = self.ledger.committed();
+            let state = self.spent;
             return Err(format!(
                 "the ledger records {ledger:?} as spent, the journal {state:?}"
             ));
@@ -230,10 +231,8 @@ impl BudgetedJob {
         let Some((_, node)) = self.state.node_of(task_id) else {
             return;
         };
-        let (before, delegated) = (
-            self.state.tasks[&task_id].base().spent,
-            self.waits.delegated(task_id, &self.tasks),
-        );
+        let before = self.state.tasks[&task_id].base().spent;
+        let delegated = self.waits.delegated(task_id, &self.tasks);
         let steps_max = self.steps_per_task_max();
         // A subtask that overran its share must not put its parent over the limit.
         let least = if delegated.is_zero() {

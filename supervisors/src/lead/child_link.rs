@@ -74,11 +74,7 @@ impl<'a> ChildLink<'a> {
                 self.tolerate(problem.into()).await?;
                 continue;
             }
-            let mut report = Box::new(ChildReport::of(
-                &order,
-                (&self.child, self.seq),
-                applied.is_some(),
-            ));
+            let mut report = Box::new(ChildReport::of(&order, &self.child, self.seq, applied.is_some()));
             report.node.clone_from(&node);
             if report.is_last() {
                 return Ok(LeadInput::Child(report));

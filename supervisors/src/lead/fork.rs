@@ -42,7 +42,9 @@ impl Parent {
         fork: JobId,
         at: Option<TaskId>,
     ) -> Result<Self, StoreError> {
-        let (mut job, mut receipts, mut seq) = (JobState::new(job_id), BTreeMap::new(), 0);
+        let mut job = JobState::new(job_id);
+        let mut receipts = BTreeMap::new();
+        let mut seq = 0;
         while store.job(job_id).await?.is_some() {
             let frames = store.frames(job_id, seq + 1, PAGE_FRAMES).await?;
             let Some(last) = frames.last() else { break };
@@ -97,7 +99,8 @@ impl Parent {
     /// Adds the writes of the live forks of `parent` to the inheritance of one of them, or of the parent itself.
     pub(crate) async fn add_live_forks(
         store: &dyn Store,
-        (parent, tenant): (JobId, &TenantId),
+        parent: JobId,
+        tenant: &TenantId,
         own: JobId,
         inheritance: &mut Inheritance,
     ) -> Result<(), StoreError> {
@@ -187,7 +190,8 @@ fn dependents(job: &JobState, at: TaskId) -> BTreeSet<TaskId> {
     let Some((plan, (_, own))) = job.plan.as_ref().zip(job.node_of(at)) else {
         return job.tasks.iter().map(|(task_id, _)| *task_id).collect();
     };
-    let (mut tasks, mut nodes) = (BTreeSet::from([at]), BTreeSet::from([own.id.as_str()]));
+    let mut tasks = BTreeSet::from([at]);
+    let mut nodes = BTreeSet::from([own.id.as_str()]);
     loop {
         let before = nodes.len();
         for (node, state) in plan.iter().zip(&job.nodes) {
@@ -248,14 +252,17 @@ impl Knowledge for RecordedKnowledge {
 
 /// Returns a receipt for the fork, without the model or the strategies that it does not have.
 fn adapted(mut receipt: Receipt, ask: &RecallRequest) -> Receipt {
-    (receipt.receipt_id, receipt.job_id, receipt.task_id) = (ask.receipt_id, ask.job_id, ask.task_id);
+    receipt.receipt_id = ask.receipt_id;
+    receipt.job_id = ask.job_id;
+    receipt.task_id = ask.task_id;
     let is_listed = |model: &ModelName| {
         ask.models
             .iter()
             .any(|option| option.model == *model && !option.refused)
     };
     if receipt.model.as_ref().is_some_and(|model| !is_listed(model)) {
-        (receipt.model, receipt.weighed) = (None, Vec::new());
+        receipt.model = None;
+        receipt.weighed = Vec::new();
         // The choice of the model comes first.
         receipt.exposures.drain(..receipt.exposures.len().min(1));
     }

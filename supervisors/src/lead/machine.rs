@@ -221,13 +221,13 @@ pub struct Lead<B = NoBugs> {
 impl Lead {
     /// A lead over what the journal holds; `seq` is the number of its last frame.
     pub fn new(job: BudgetedJob, seq: u64, roles: Arc<Roles>) -> Self {
-        Self::with_bugs(job, seq, (roles, NoBugs))
+        Self::with_bugs(job, seq, roles, NoBugs)
     }
 }
 
 impl<B: Bugs> Lead<B> {
     /// [`Lead::new`] with bugs planted.
-    pub fn with_bugs(job: BudgetedJob, seq: u64, (roles, bugs): (Arc<Roles>, B)) -> Self {
+    pub fn with_bugs(job: BudgetedJob, seq: u64, roles: Arc<Roles>, bugs: B) -> Self {
         Self {
             proposals: u32::try_from(job.refused.len()).unwrap_or(u32::MAX),
             record: Record::new(job, seq),
@@ -280,7 +280,8 @@ impl<B: Bugs> Lead<B> {
     /// The same lead where agents may use these tools, and models cost this much.
     #[must_use]
     pub fn with_tools(mut self, tools: Arc<[ToolSpec]>, prices: Prices) -> Self {
-        (self.tools, self.prices) = (tools, prices);
+        self.tools = tools;
+        self.prices = prices;
         self
     }
 
@@ -425,7 +426,8 @@ impl<B: Bugs> Lead<B> {
 
     /// Takes one input; appends what is to do to `out`.
     pub fn step(&mut self, cx: Cx, input: LeadInput, out: &mut Vec<LeadStep>) {
-        (self.record.now, self.record.level) = (cx.now, cx.level);
+        self.record.now = cx.now;
+        self.record.level = cx.level;
         match input {
             LeadInput::Begin {
                 node_id,
@@ -437,7 +439,7 @@ impl<B: Bugs> Lead<B> {
                 request,
             } => {
                 let new = spec.map(|spec| (spec, bundle));
-                self.on_begin((node_id, epoch), new, (topup, invalid, request));
+                self.on_begin(node_id, epoch, new, topup, invalid, request);
             }
             LeadInput::Appended { seq } => self.on_appended(seq, out),
             _ if matches!(self.state, LeadState::New | LeadState::Ended) => {}
@@ -484,9 +486,12 @@ impl<B: Bugs> Lead<B> {
 
     fn on_begin(
         &mut self,
-        (node_id, epoch): (NodeId, u64),
+        node_id: NodeId,
+        epoch: u64,
         new: Option<(Arc<JobSpec>, Vec<Blob>)>,
-        (topup, invalid, request): (Option<Limits>, Option<Invalidation>, Option<JobRequest>),
+        topup: Option<Limits>,
+        invalid: Option<Invalidation>,
+        request: Option<JobRequest>,
     ) {
         assert!(self.state == LeadState::New, "a lead begins once");
         self.state = LeadState::Working;
@@ -527,7 +532,8 @@ impl<B: Bugs> Lead<B> {
                 self.retry_rows(Some(&model));
             }
             (Some(JobRequest::Compensate { by }), Some(then)) => {
-                let (by, then) = (Some(by), Box::new(then));
+                let by = Some(by);
+                let then = Box::new(then);
                 self.record.emit(JobEvent::CompensationStarted { by, then });
             }
             _ => {}

@@ -240,7 +240,8 @@ impl Actor for LeadActor {
         myself: ActorRef<Self::Msg>,
         arguments: LeadArguments,
     ) -> Result<Self::State, ActorProcessingErr> {
-        let (job_progress, slot) = (arguments.job_progress.clone(), Arc::clone(&arguments.slot));
+        let job_progress = arguments.job_progress.clone();
+        let slot = Arc::clone(&arguments.slot);
         slot.lead_vitals.started(myself.get_cell());
         let error = match LeadShell::open(myself.clone(), arguments).await {
             Ok(shell) => return Ok(Some(shell)),
@@ -348,14 +349,16 @@ impl LeadShell {
         let mut ports = agent_ports(&arguments, spec, &roles)?;
         let point = fork_point(&job, &arguments.opening);
         let inheritance = Box::pin(inheritance_of(
-            (point, &job),
+            point,
+            &job,
             spec,
             &mut ports,
             &mut arguments.services,
         ))
         .await?;
         let services = &arguments.services;
-        let (tools, policy) = (Arc::clone(&ports.tools), Arc::clone(&ports.rules));
+        let tools = Arc::clone(&ports.tools);
+        let policy = Arc::clone(&ports.rules);
         let reports = reports_to(myself.clone());
         arguments.job_progress.durable(lease.last_seq);
         let began = services.outages.uptime();
@@ -366,7 +369,7 @@ impl LeadShell {
         let compensates = matches!(arguments.request, Some(JobRequest::Compensate { .. }));
         let terminal = job.status.is_terminal() && arguments.invalid.is_none() && !compensates;
         let prices = spec
-            .map(|spec| prices(spec, (roles.bundle(), &*services.ports.models)))
+            .map(|spec| prices(spec, roles.bundle(), &*services.ports.models))
             .unwrap_or_default();
         let span = info_span!("job", job_id = %arguments.job_id);
         let lead = myself.clone();
@@ -535,7 +538,8 @@ impl LeadShell {
     }
 
     async fn start_agent(&mut self, plan: AgentPlan) -> Result<(), ActorProcessingErr> {
-        let (key, job_id) = (plan.key, self.arguments.job_id);
+        let key = plan.key;
+        let job_id = self.arguments.job_id;
         let next_step = StepId::derive(key.task_id, plan.next_seq);
         let has_budget = self.machine.job().ledger.holds(next_step);
         let origin = Arc::new(Origin {
@@ -697,7 +701,8 @@ impl LeadShell {
             return;
         }
         self.snapshot_seq = seq;
-        let (store, job_id) = (Arc::clone(&self.arguments.services.store), self.arguments.job_id);
+        let store = Arc::clone(&self.arguments.services.store);
+        let job_id = self.arguments.job_id;
         let job = self.machine.job();
         let format = job.spec.as_deref().map_or(0, JobSpec::format);
         let mut state = Vec::new();
@@ -775,24 +780,25 @@ fn fork_point(job: &JobState, opening: &[JobEvent]) -> Option<ForkPoint> {
 
 /// Returns what a job inherits from its parent, if it is a fork, and from the live forks of that parent or of its own.
 async fn inheritance_of(
-    (point, job): (Option<ForkPoint>, &JobState),
+    point: Option<ForkPoint>,
+    job: &JobState,
     spec: Option<&JobSpec>,
     ports: &mut AgentPorts,
     services: &mut LeadServices,
 ) -> Result<Inheritance, ActorProcessingErr> {
     let mut inheritance = match point {
-        Some(point) => inherit((point, job), spec, ports, services).await?,
+        Some(point) => inherit(point, job, spec, ports, services).await?,
         None => Inheritance::default(),
     };
     let may_have_forks = job.has_ended || job.status.is_terminal();
     let parent = point
         .map(|point| point.parent)
         .or(may_have_forks.then_some(job.job_id));
-    if let Some(family) = parent.zip(
+    if let Some((parent, tenant)) = parent.zip(
         spec.filter(|spec| !spec.draft && !job.job_id.is_child())
             .map(|spec| &spec.tenant),
     ) {
-        Parent::add_live_forks(&*services.store, family, job.job_id, &mut inheritance).await?;
+        Parent::add_live_forks(&*services.store, parent, tenant, job.job_id, &mut inheritance).await?;
     }
     Parent::identify_calls(&*services.store, &ports.roles, &mut inheritance).await?;
     if let Some(spec) = spec.filter(|_| !job.job_id.is_child()) {
@@ -804,7 +810,8 @@ async fn inheritance_of(
 
 /// Has a fork's agents and recalls served from its parent's record, and returns what its lead is served.
 async fn inherit(
-    (point, job): (ForkPoint, &JobState),
+    point: ForkPoint,
+    job: &JobState,
     spec: Option<&JobSpec>,
     ports: &mut AgentPorts,
     services: &mut LeadServices,
@@ -836,7 +843,8 @@ fn agent_ports(
     spec: Option<&JobSpec>,
     roles: &Arc<Roles>,
 ) -> Result<AgentPorts, String> {
-    let (services, job_progress) = (&arguments.services, arguments.job_progress.clone());
+    let services = &arguments.services;
+    let job_progress = arguments.job_progress.clone();
     let workspace = spec.and_then(|spec| spec.workspace.as_ref()).map(|copy| {
         Arc::new(JobWorkspace::new(
             arguments.job_id,
@@ -894,7 +902,7 @@ async fn guarded(myself: ActorRef<Mail<LeadMessage>>, work: impl Future<Output =
 }
 
 /// What the models cost between which the job's workers are routed. One that is not there fails where it is asked.
-fn prices(spec: &JobSpec, (bundle, models): (&Bundle, &dyn Models)) -> Prices {
+fn prices(spec: &JobSpec, bundle: &Bundle, models: &dyn Models) -> Prices {
     let listed = spec.models(bundle.roles.values()).into_iter();
     let priced = listed.filter_map(|model| Some((model.clone(), models.provider(model).ok()?.price(model)?)));
     priced.collect()
@@ -1097,8 +1105,10 @@ impl LeadShell {
     }
 
     pub(super) fn look_up(&mut self, lookup: Lookup) {
-        let (ports, job_id) = (self.ports.clone(), self.arguments.job_id);
-        let (task_id, shares_work) = (lookup.task_id, self.machine.shares_work(lookup.task_id));
+        let ports = self.ports.clone();
+        let job_id = self.arguments.job_id;
+        let task_id = lookup.task_id;
+        let shares_work = self.machine.shares_work(lookup.task_id);
         let corrections = self.corrections.clone();
         self.spawn(async move {
             let key = key_of(&lookup, &ports).await.filter(|_| shares_work);
@@ -1138,12 +1148,11 @@ impl LeadShell {
 }
 
 async fn key_of(lookup: &Lookup, ports: &AgentPorts) -> Option<Digest> {
-    let known = (&*ports.roles, &*ports.natives);
     if lookup.item.is_some() || lookup.spec.inputs.is_empty() {
-        return lookup.key(known, &Coverage::default());
+        return lookup.key(&ports.roles, &ports.natives, &Coverage::default());
     }
     let coverage = lookup.covered.load(ports).await.ok()?;
-    lookup.key(known, &coverage)
+    lookup.key(&ports.roles, &ports.natives, &coverage)
 }
 
 /// What is finished, or what the role that would have finished it makes of what there is.
@@ -1159,9 +1168,11 @@ async fn composed(partial: &PartialResult, ports: &AgentPorts) -> Option<Blob> {
         covered: &partial.covered,
         target: None,
     };
-    let whole = (&partial.spec, &partial.node);
-    let task = view(ports, whole, &RoleInput::Outputs, ground).await.ok()?;
-    let (composer, sources) = (Arc::clone(composer), Arc::clone(&ports.sources));
+    let task = view(ports, &partial.spec, &partial.node, &RoleInput::Outputs, ground)
+        .await
+        .ok()?;
+    let composer = Arc::clone(composer);
+    let sources = Arc::clone(&ports.sources);
     let composing = tokio::task::spawn_blocking(move || composer.partial(&task, &*sources));
     let body = composing.await.ok()?.ok()??;
     Some(Blob::new(body))

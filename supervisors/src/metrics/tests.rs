@@ -15,7 +15,7 @@ fn what_is_rare_is_counted_under_its_name() {
     recorded.check("anthill_supervisors_unclaimed_jobs 3");
     collection_failed();
     recorded.check("anthill_supervisors_failed_collections_total 1");
-    role_known(&TenantId::default(), ("digger", 2));
+    role_known(&TenantId::default(), "digger", 2);
     recorded.check("anthill_supervisors_tier_runs_total{role=\"digger\",tier=\"2\",outcome=\"refused\"} 0");
     quarantined(1);
     recorded.check("anthill_supervisors_quarantines_total{strategy=\"one_for_one\",kind=\"worker\"} 1");

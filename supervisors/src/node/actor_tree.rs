@@ -42,11 +42,12 @@ impl Node {
             tree.actors.extend([
                 self.vitals
                     .executor
-                    .row(1, ActorKind::Executor, (name, "executor"), executor),
+                    .row(1, ActorKind::Executor, name, "executor", executor),
                 self.vitals.knowledge.row(
                     1,
                     ActorKind::Knowledge,
-                    (name, "knowledge"),
+                    name,
+                    "knowledge",
                     self.knowledge.backlog(),
                 ),
             ]);
@@ -112,11 +113,12 @@ fn job_rows(job_id: JobId, run: &Run, mut view: LeadView) -> Vec<ActorRow> {
     let mut rows = vec![
         supervisor(2, format!("{kind} {}", view.job_name)),
         slot.lead_vitals
-            .row(3, ActorKind::Lead, (&id, "lead"), slot.lead.backlog()),
+            .row(3, ActorKind::Lead, &id, "lead", slot.lead.backlog()),
         slot.blackboard_vitals.row(
             4,
             ActorKind::Blackboard,
-            (&id, "blackboard"),
+            &id,
+            "blackboard",
             run.blackboard.backlog(),
         ),
     ];

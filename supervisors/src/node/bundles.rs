@@ -60,10 +60,9 @@ impl Kept {
 impl Bundles {
     /// None ready but the program's own, on a node that has these tools.
     pub(crate) fn new(ports: &BundlePorts, tools: Arc<[ToolSpec]>) -> Result<Self, UserError> {
-        let usual = (ports.usual.clone(), ProgramFiles::default());
         let usual = Kept {
-            body: body_of(&usual.0)?,
-            roles: make_ready(usual, &tools)?,
+            body: body_of(&ports.usual)?,
+            roles: make_ready(ports.usual.clone(), ProgramFiles::default(), &tools)?,
         };
         Ok(Self {
             open: Arc::clone(&ports.open),
@@ -78,7 +77,8 @@ impl Bundles {
     pub(crate) async fn of_new(&self, spec: Arc<JobSpec>) -> Result<(Arc<JobSpec>, Arc<Kept>), UserError> {
         let kept = match &spec.bundle {
             Some(BundleRef::Folder(path)) => {
-                let (bundles, path) = (self.clone(), path.clone());
+                let bundles = self.clone();
+                let path = path.clone();
                 let opening = tokio::task::spawn_blocking(move || bundles.open(&path));
                 let opened = opening
                     .await
@@ -96,7 +96,7 @@ impl Bundles {
             None => kept,
             Some(bundle) => Arc::new(Kept {
                 body: body_of(&bundle)?,
-                roles: make_ready((bundle, ProgramFiles::clone(kept.roles.files())), &self.tools)?,
+                roles: make_ready(bundle, ProgramFiles::clone(kept.roles.files()), &self.tools)?,
             }),
         };
         let own_plan = spec.plan.as_ref().filter(|_| spec.shape == Shape::Plan);
@@ -156,18 +156,18 @@ impl Bundles {
         for (path, digest) in &bundle.files {
             files.insert(path.clone(), store.blob(*digest).await?);
         }
-        let roles = make_ready((bundle, ProgramFiles::new(files)), &self.tools)?;
+        let roles = make_ready(bundle, ProgramFiles::new(files), &self.tools)?;
         self.hold(*address, &roles);
         Ok(roles)
     }
 
     /// Reads the bundle of a folder; blocks on the disk.
     fn open(&self, path: &Path) -> Result<Kept, UserError> {
-        let opened = (self.open)(path)?;
-        let body = body_of(&opened.0)?;
+        let (bundle, files) = (self.open)(path)?;
+        let body = body_of(&bundle)?;
         let roles = match self.held(body.digest()) {
             Some(roles) => roles,
-            None => make_ready(opened, &self.tools)?,
+            None => make_ready(bundle, files, &self.tools)?,
         };
         Ok(Kept { roles, body })
     }
@@ -191,7 +191,7 @@ fn body_of(bundle: &Bundle) -> Result<Blob, UserError> {
     Ok(Blob::new(body))
 }
 
-fn make_ready((bundle, files): (Bundle, ProgramFiles), tools: &[ToolSpec]) -> Result<Arc<Roles>, UserError> {
+fn make_ready(bundle: Bundle, files: ProgramFiles, tools: &[ToolSpec]) -> Result<Arc<Roles>, UserError> {
     let roles =
         Roles::new(Arc::new(bundle)).map_err(|error| UserError::new(&codes::BUNDLE_INVALID, error))?;
     Ok(Arc::new(roles.with_files(files).with_node_tools(tools)))

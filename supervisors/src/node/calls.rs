@@ -104,7 +104,7 @@ impl Node {
         spec: Arc<JobSpec>,
         bundle: &Kept,
     ) -> Result<JobRun, UserError> {
-        let plan = planner::plan_of(&spec, &bundle.roles, (0, None));
+        let plan = planner::plan_of(&spec, &bundle.roles, 0, None);
         let plan = plan.ok_or_else(|| defect("the job of a model call has no plan"))?;
         let run = self.begin_run(job_id, &spec.tenant).await?;
         let registration = Registration {
@@ -117,7 +117,8 @@ impl Node {
         let (claim, client) = oneshot::channel();
         self.calls.unclaimed.insert(job_id, CallClaim(claim));
         let opening = Journal::open(
-            (job_id, spec),
+            job_id,
+            spec,
             (plan, bundle.bodies()),
             &self.services,
             run.job_progress,

@@ -51,7 +51,8 @@ impl Node {
         spec: Arc<JobSpec>,
         kept: Arc<Kept>,
     ) -> Result<(Arc<JobSpec>, Arc<Kept>, Vec<Choice>), UserError> {
-        let (roles, arguments) = (&*kept.roles, &self.arguments);
+        let roles = &*kept.roles;
+        let arguments = &self.arguments;
         if !has_choices(&spec, roles.bundle()) {
             return Ok((spec, kept, Vec::new()));
         }

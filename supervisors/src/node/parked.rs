@@ -55,7 +55,8 @@ pub(super) async fn cancel(
     store: &dyn Store,
     knowledge: &dyn Knowledge,
     clock: &dyn Clock,
-    (job_id, node_id): (JobId, NodeId),
+    job_id: JobId,
+    node_id: NodeId,
     host: Option<&ChildHost>,
 ) -> Result<JobEnd, UserError> {
     let lease = store.take_lease(job_id, node_id).await?;
@@ -123,12 +124,14 @@ pub(super) async fn cancel(
 pub(super) async fn note(
     store: &dyn Store,
     clock: &dyn Clock,
-    (job_id, node_id): (JobId, NodeId),
+    job_id: JobId,
+    node_id: NodeId,
     request: JobRequest,
 ) -> Result<bool, UserError> {
     let Lease { epoch, last_seq } = store.take_lease(job_id, node_id).await?;
     let job = fold(store, job_id).await?;
-    let (mut events, mut blobs) = (vec![JobEvent::LeadChanged { node_id, epoch }], Vec::new());
+    let mut events = vec![JobEvent::LeadChanged { node_id, epoch }];
+    let mut blobs = Vec::new();
     match request {
         JobRequest::TopUp(limits) => events.push(JobEvent::BudgetToppedUp { limits }),
         JobRequest::Answer(answer) => {
@@ -185,8 +188,10 @@ pub(super) async fn note(
 pub(super) async fn pause(
     store: &dyn Store,
     clock: &dyn Clock,
-    (job_id, node_id): (JobId, NodeId),
-    (reason, detail): (ReasonCode, String),
+    job_id: JobId,
+    node_id: NodeId,
+    reason: ReasonCode,
+    detail: String,
 ) -> Result<(), UserError> {
     let lease = store.take_lease(job_id, node_id).await?;
     let partial = store.job(job_id).await?.and_then(|row| row.output);

@@ -23,7 +23,7 @@ impl Node {
         let row = self.open_row(job_id).await?;
         let job = fold(&*self.arguments.store, job_id).await?;
         let begin = |arguments: LeadArguments| LeadArguments { topup, ..arguments };
-        let (run, _) = Box::pin(self.go_on((row, job), begin)).await?;
+        let (run, _) = Box::pin(self.go_on(row, job, begin)).await?;
         Ok(run)
     }
 
@@ -52,7 +52,7 @@ impl Node {
             invalid,
             ..arguments
         };
-        let (run, _) = self.go_on((row, job), begin).await?;
+        let (run, _) = self.go_on(row, job, begin).await?;
         Ok(run)
     }
 
@@ -113,7 +113,7 @@ impl Node {
             request,
             ..arguments
         };
-        let (run, job_progress) = self.go_on((row, job), begin).await?;
+        let (run, job_progress) = self.go_on(row, job, begin).await?;
         // What was asked stands in the first frame of the run.
         job_progress.wait_durable(first_seq).await;
         match job_progress.end_now().and_then(|end| end.problem) {
@@ -132,9 +132,9 @@ impl Node {
             // It has ended, and is about to be cleared away.
             wait_gone(&run.job_progress).await?;
         }
-        let (store, clock) = (&*self.arguments.store, &*self.arguments.clock);
-        let whom = (row.job_id, self.arguments.node_id);
-        parked::note(store, clock, whom, request).await
+        let store = &*self.arguments.store;
+        let clock = &*self.arguments.clock;
+        parked::note(store, clock, row.job_id, self.arguments.node_id, request).await
     }
 
     /// Starts to undo the writes of a job that has ended. Returns when that is durable.
@@ -167,7 +167,8 @@ impl Node {
     /// Begins a run of a job that stands like this.
     pub(super) async fn go_on(
         &self,
-        (row, job): (JobRow, BudgetedJob),
+        row: JobRow,
+        job: BudgetedJob,
         complete: impl FnOnce(LeadArguments) -> LeadArguments + Send,
     ) -> Result<(JobRun, JobProgress), UserError> {
         let spec = job

@@ -73,7 +73,7 @@ impl Node {
         // The lead records the change. This copy only decides which models are checked.
         job.apply(&JobEvent::RowsRetried { model: Some(model) });
         let (run, _) = self
-            .go_on((row, job), |arguments| LeadArguments {
+            .go_on(row, job, |arguments| LeadArguments {
                 topup,
                 request,
                 ..arguments

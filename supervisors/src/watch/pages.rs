@@ -87,7 +87,8 @@ impl Pages {
     pub(super) async fn read(
         &self,
         store: &dyn Store,
-        (job_id, from_seq): (JobId, u64),
+        job_id: JobId,
+        from_seq: u64,
     ) -> Result<VecDeque<Arc<SharedFrame>>, StoreError> {
         if let Some(found) = self.find(from_seq) {
             return Ok(found);

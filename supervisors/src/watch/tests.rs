@@ -46,11 +46,13 @@ fn frames_wake_none_that_waits_for_the_end() {
     let store: Arc<dyn Store> = Arc::new(store.expect("the store opens"));
     let progress = JobProgress::default();
     let watch = |from_seq| JobWatch::new(JobId::new(1, 1), Arc::clone(&store), &progress, from_seq);
-    let (mut of_end, mut behind_all) = (watch(1), watch(u64::MAX));
+    let mut of_end = watch(1);
+    let mut behind_all = watch(u64::MAX);
     let woken = Arc::<Woken>::default();
     let waker = Waker::from(Arc::clone(&woken));
     let mut cx = Context::from_waker(&waker);
-    let (mut end, mut update) = (pin!(of_end.end()), pin!(behind_all.next()));
+    let mut end = pin!(of_end.end());
+    let mut update = pin!(behind_all.next());
     assert!(end.as_mut().poll(&mut cx).is_pending());
     assert!(update.as_mut().poll(&mut cx).is_pending());
     for seq in 1..=30 {
@@ -72,7 +74,8 @@ async fn a_paced_watcher_waits_between_reads_but_not_for_pieces_or_the_end() {
         StoreOptions::default(),
     );
     let store: Arc<dyn Store> = Arc::new(store.expect("the store opens"));
-    let (job_id, progress) = (JobId::new(1, 1), JobProgress::default());
+    let job_id = JobId::new(1, 1);
+    let progress = JobProgress::default();
     let mut watch = JobWatch::new(job_id, Arc::clone(&store), &progress, 1).paced();
     let append = async |seq| {
         let frame = (vec![JobEvent::JobCancelled { wall_ms: seq }], Vec::new());

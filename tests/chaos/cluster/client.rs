@@ -49,11 +49,10 @@ impl Client {
         // The period differs from the number of nodes, so that every node gets jobs of both tenants.
         let key = &self.keys[usize::from(number % 4 == 3)];
         let headers = format!("Authorization: Bearer {key}\r\nIdempotency-Key: job-{number}\r\n");
-        let (address, body) = (
-            self.entry.address().to_string(),
-            workload::job(number).to_string(),
-        );
-        let (mut last, mut backoff) = (None, BACKOFF);
+        let address = self.entry.address().to_string();
+        let body = workload::job(number).to_string();
+        let mut last = None;
+        let mut backoff = BACKOFF;
         let id = wait_up_to(WAIT_MAX, || {
             match Reply::try_of(&address, ("POST", "/v1/jobs"), (&headers, &body)) {
                 Some(reply) if reply.status == 200 => {

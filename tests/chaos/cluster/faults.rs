@@ -105,7 +105,8 @@ impl<'a> System<'a> {
 
     /// Injects a fault while a random node is at work, ends it, and waits until every node is ready again.
     pub(super) fn inject(&mut self, fault: Fault, dice: &mut fastrand::Rng) {
-        let (victim, clock) = (dice.usize(..NODES), SystemClock::new());
+        let victim = dice.usize(..NODES);
+        let clock = SystemClock::new();
         eprintln!(
             "fault {}: {fault:?} at node {}, {}",
             self.keys.len() + 1,
@@ -164,10 +165,8 @@ impl<'a> System<'a> {
     /// Raises the capped tenant's budget on every node.
     pub(super) fn lift_cap(&self) {
         for node in self.nodes.iter() {
-            let (config, cap) = (
-                node.place.read("anthill.toml"),
-                format!("tokens_out = {}", self.cap),
-            );
+            let config = node.place.read("anthill.toml");
+            let cap = format!("tokens_out = {}", self.cap);
             node.place
                 .write("anthill.toml", config.replace(&cap, "tokens_out = 1000000000"));
             node.place.run(["reload"]).ok();
@@ -242,7 +241,8 @@ impl<'a> System<'a> {
     }
 
     fn wait_for_sql(&self, condition: &str) -> Duration {
-        let (clock, query) = (SystemClock::new(), format!("SELECT {condition}"));
+        let clock = SystemClock::new();
+        let query = format!("SELECT {condition}");
         wait_for(condition, || {
             pause(QUERY_INTERVAL);
             (self.primary.psql(&self.primary.url(), &query) == "t").then(|| clock.mono())

@@ -84,7 +84,8 @@ impl Servers {
                 response
             })
         };
-        let (model, receiver) = (serve(complete), serve(apply));
+        let model = serve(complete);
+        let receiver = serve(apply);
         Self {
             model,
             receiver,
@@ -170,7 +171,8 @@ fn complete(call: &Call, records: &mut Records) -> Response {
 
 /// Applies a write, unless its idempotency key is known.
 fn apply(call: &Call, records: &mut Records) -> Response {
-    let (tool, task) = (&call.target()[1..], call.body()["task"].as_u64());
+    let tool = &call.target()[1..];
+    let task = call.body()["task"].as_u64();
     let key = call.header("idempotency-key").filter(|_| tool == "keyed");
     let writes = records
         .writes

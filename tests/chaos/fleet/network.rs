@@ -159,12 +159,12 @@ async fn accept(listener: TcpListener, place: usize, shared: Arc<Shared>) {
             continue;
         };
         while connections.try_join_next().is_some() {}
-        connections.spawn(carry(stream, (from, place), Arc::clone(&shared)));
+        connections.spawn(carry(stream, from, place, Arc::clone(&shared)));
     }
 }
 
 /// Carries one connection both ways until either end closes it.
-async fn carry(stream: TcpStream, (from, to): (SocketAddr, usize), shared: Arc<Shared>) -> io::Result<()> {
+async fn carry(stream: TcpStream, from: SocketAddr, to: usize, shared: Arc<Shared>) -> io::Result<()> {
     // On a busy machine this takes longer than a handshake may, so messages wait for it only during a fault.
     let by = shared
         .node_behind([from.port(), stream.local_addr()?.port()])
@@ -178,8 +178,8 @@ async fn carry(stream: TcpStream, (from, to): (SocketAddr, usize), shared: Arc<S
     let (asked, answering) = stream.into_split();
     let (answered, asking) = node.into_split();
     tokio::select! {
-        ended = pass(asked, asking, (&shared, there)) => ended,
-        ended = pass(answered, answering, (&shared, back)) => ended,
+        ended = pass(asked, asking, &shared, there) => ended,
+        ended = pass(answered, answering, &shared, back) => ended,
         never = by.then(|_| pending()) => never,
     }
 }
@@ -188,7 +188,8 @@ async fn carry(stream: TcpStream, (from, to): (SocketAddr, usize), shared: Arc<S
 async fn pass(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
-    (shared, way): (&Shared, impl Future<Output = Option<Way>> + Clone),
+    shared: &Shared,
+    way: impl Future<Output = Option<Way>> + Clone,
 ) -> io::Result<()> {
     let mut faults = shared.faults.subscribe();
     let mut window = vec![0; WINDOW_BYTES];
@@ -215,10 +216,8 @@ impl Shared {
         let arrived = self.clock.mono();
         let mut connections = self.connections.lock().await;
         if connections.0 <= arrived {
-            let (began, reading) = (
-                self.clock.mono(),
-                spawn_blocking(|| fs::read_to_string(CONNECTIONS)),
-            );
+            let began = self.clock.mono();
+            let reading = spawn_blocking(|| fs::read_to_string(CONNECTIONS));
             *connections = (began, reading.await.ok()?.ok()?);
         }
         // As the system writes 127.0.0.1.

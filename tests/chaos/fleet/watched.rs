@@ -80,7 +80,7 @@ impl Watched {
             stretched::wait_for_end(&self.prometheus, &ALERTS.map(|alert| [alert, name]));
         }
         self.well
-            .push(stretched::look(&self.prometheus, (self.since, NODES)));
+            .push(stretched::look(&self.prometheus, self.since, NODES));
     }
 
     /// Waits until the alerts of a fault have begun, and looks at it.
@@ -89,7 +89,7 @@ impl Watched {
         stretched::wait_for_begin(&self.prometheus, &alerts);
         let is_silent = matches!(fault, Fault::Killed | Fault::Stopped);
         let answering = NODES - usize::from(is_silent);
-        let look = stretched::look(&self.prometheus, (self.since, answering));
+        let look = stretched::look(&self.prometheus, self.since, answering);
         self.faults.push((look, alerts));
     }
 
@@ -104,7 +104,7 @@ impl Watched {
             alerts,
         };
         let episodes: Vec<Episode> = self.well.into_iter().zip(self.faults).map(episode).collect();
-        stretched::judge(self.promtool, (&episodes, &mended));
+        stretched::judge(self.promtool, &episodes, &mended);
 
         let mut empty = Vec::new();
         for dashboard in DASHBOARDS {
@@ -126,7 +126,8 @@ impl Watched {
 
 /// The alerts that a fault of the node at this place has to fire.
 fn alerts_of(fault: Fault, place: usize) -> Vec<Alert> {
-    let (hit, next) = (NAMES[place], NAMES[(place + 1) % NODES]);
+    let hit = NAMES[place];
+    let next = NAMES[(place + 1) % NODES];
     match fault {
         Fault::Killed | Fault::Stopped => vec![["AnthillDown", hit], ["AnthillNodesAway", next]],
         Fault::Isolated | Fault::CutInbound | Fault::CutOutbound => vec![["AnthillNodesAway", next]],

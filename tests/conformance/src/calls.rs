@@ -165,7 +165,8 @@ pub async fn write_ledgers(store: &Arc<dyn Store>) -> Vec<Lead> {
     let mut leads = Vec::new();
     for (number, tenant) in (0..).zip(["web", "shop", "web"]) {
         let job_id = JobId::new(71, number);
-        let (mut lead, task_id) = (start(store, job_id, tenant).await, task(job_id));
+        let mut lead = start(store, job_id, tenant).await;
+        let task_id = task(job_id);
         let sent = allowed(task_id, 1);
         for events in [
             vec![decided(task_id, &samples::call(task_id, 0))],

@@ -14,7 +14,8 @@ use anthill_store::journal::{FrameHeader, GENESIS, chain};
 
 /// Epochs rise with every lease, over restarts too, and each job has its own.
 pub async fn epochs_rise_for_ever(subject: Subject) {
-    let (first, second) = (JobId::new(1, 1), JobId::new(1, 2));
+    let first = JobId::new(1, 1);
+    let second = JobId::new(1, 2);
     assert_eq!(Lead::take(&subject.store, first).await.epoch, 1);
     let mut lead = Lead::take(&subject.store, first).await;
     assert_eq!(lead.epoch, 2);
@@ -285,7 +286,8 @@ pub async fn a_refusal_harms_no_other_append(subject: Subject) {
 pub async fn frames_are_handed_in_ahead(subject: Subject) {
     let lead = Lead::take(&subject.store, JobId::new(10, 1)).await;
     let hand_in = |seqs: std::ops::RangeInclusive<u64>| {
-        let (store, lead) = (&subject.store, &lead);
+        let store = &subject.store;
+        let lead = &lead;
         async move {
             let mut under_way = Vec::new();
             for seq in seqs {

@@ -210,7 +210,8 @@ pub async fn rows_are_listed_by_their_names(open: Open) {
 /// Facts are small: what is not belongs elsewhere.
 pub async fn what_is_too_long_is_refused(open: Open) {
     let store = open();
-    let (name_max, value_max) = (ControlRow::NAME_BYTES_MAX, ControlRow::VALUE_BYTES_MAX);
+    let name_max = ControlRow::NAME_BYTES_MAX;
+    let value_max = ControlRow::VALUE_BYTES_MAX;
     let longest = row(&"n".repeat(name_max), 0, &vec![7; value_max]);
     assert_eq!(store.swap(Keys, longest.clone()).await, Ok(true));
     assert_eq!(

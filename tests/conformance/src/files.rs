@@ -76,7 +76,8 @@ async fn list(store: &dyn FileStore, kind: FileKind, tenant: &TenantId) -> Vec<S
 }
 
 async fn items_are_fetched_by_their_tenant_only(subject: &Subject) {
-    let ([one, other], web) = (&subject.stores, tenant("fetching"));
+    let [one, other] = &subject.stores;
+    let web = tenant("fetching");
     let long = format!("{}/{}.md", "n".repeat(200), "ü".repeat(100));
     let large: Vec<u8> = (0..600_000_u32).flat_map(u32::to_le_bytes).collect();
     let files = [("a.md", &b"Ants\0"[..]), ("empty", b""), (&long, &large)];
@@ -116,7 +117,8 @@ async fn items_are_fetched_by_their_tenant_only(subject: &Subject) {
 }
 
 async fn a_rejected_archive_stores_nothing(subject: &Subject) {
-    let ([one, _], web) = (&subject.stores, tenant("rejected"));
+    let [one, _] = &subject.stores;
+    let web = tenant("rejected");
     let truncated = archive(&[("a", b"1"), ("b", &[2; 2000])]);
     truncated.set_len(2000).expect("it shrinks");
     for archive in [truncated, archive(&[(".hidden", b"1")])] {
@@ -127,7 +129,8 @@ async fn a_rejected_archive_stores_nothing(subject: &Subject) {
 }
 
 async fn uploads_and_bundles_share_one_limit(subject: &Subject) {
-    let ([one, other], web) = (&subject.stores, tenant("limited"));
+    let [one, other] = &subject.stores;
+    let web = tenant("limited");
     let put = async |store: &Arc<dyn FileStore>, text: &[u8], bytes_max| {
         let put = store.put_upload(web.clone(), archive(&[("a", text)]), Some(bytes_max));
         put.await.map(|upload| upload.bytes)
@@ -161,7 +164,8 @@ async fn concurrent_writers_respect_the_limit(subject: &Subject) {
 }
 
 async fn an_item_that_was_used_after_its_listing_stays(subject: &Subject) {
-    let ([one, other], web) = (&subject.stores, tenant("expiring"));
+    let [one, other] = &subject.stores;
+    let web = tenant("expiring");
     for kind in [FileKind::Upload, FileKind::Bundle] {
         let put = async |text: &[u8]| match kind {
             FileKind::Bundle => put_bundle(&**other, &web, text).await,

@@ -21,7 +21,8 @@ pub async fn run(connect: impl Fn() -> Arc<dyn Coordinator>) {
         Member::join(connect(), NodeId::new(1, 1_000 - joined)).await
     };
     for case in 0..6 {
-        let (one, other) = (join().await, join().await);
+        let one = join().await;
+        let other = join().await;
         match case {
             0 => nodes_renew_and_describe_themselves(&one, &other).await,
             1 => a_job_has_one_owner(&one, &other).await,
@@ -244,7 +245,8 @@ async fn claims_follow_time_needs_and_limits(one: &Member, other: &Member) {
 }
 
 async fn a_departure_frees_jobs_and_ends_the_node(one: &Member, other: &Member) {
-    let (row, renewal) = (job(1, "a"), Some(Renewal { applied: 0, jobs: 0 }));
+    let row = job(1, "a");
+    let renewal = Some(Renewal { applied: 0, jobs: 0 });
     one.acquire(&row, None).await;
     let renewals = one.poll(renewal).await.nodes[0].renewals;
     let stale = renewals - 1;

@@ -19,7 +19,8 @@ use super::{Lead, Subject, samples, tick};
 
 /// Asking for what is not there is no error.
 pub async fn unknown_things_are_empty(subject: Subject) {
-    let (store, job_id) = (&subject.store, JobId::new(20, 1));
+    let store = &subject.store;
+    let job_id = JobId::new(20, 1);
     assert_eq!(store.job(job_id).await, Ok(None));
     assert_eq!(store.frames(job_id, 1, 10).await, Ok(Vec::new()));
     assert_eq!(store.plan(job_id).await, Ok(Plan::default()));
@@ -390,12 +391,12 @@ fn held() -> JobEvent {
 pub async fn memos_are_found_by_their_tenant(subject: Subject) {
     let key = Digest::of(b"a reader of this content");
     let mine: TenantId = "mine".parse().expect("a tenant");
-    let first = finish_with_memo(&subject, JobId::new(40, 1), "mine", (key, None)).await;
+    let first = finish_with_memo(&subject, JobId::new(40, 1), "mine", key, None).await;
     assert_eq!(
         subject.store.memo(samples::asker(), mine.clone(), key).await,
         Ok(Some(first.clone()))
     );
-    let theirs = finish_with_memo(&subject, JobId::new(41, 1), "theirs", (key, None)).await;
+    let theirs = finish_with_memo(&subject, JobId::new(41, 1), "theirs", key, None).await;
     assert_eq!(
         subject.store.memo(samples::asker(), mine.clone(), key).await,
         Ok(Some(first.clone()))
@@ -410,7 +411,7 @@ pub async fn memos_are_found_by_their_tenant(subject: Subject) {
             arm: None,
         }),
     };
-    let taken = finish_with_memo(&subject, JobId::new(42, 1), "mine", (key, Some(reuse))).await;
+    let taken = finish_with_memo(&subject, JobId::new(42, 1), "mine", key, Some(reuse)).await;
     assert_eq!(
         taken.cost, first.cost,
         "work that was taken over is worth what it cost when it was done"
@@ -452,7 +453,8 @@ async fn finish_with_memo(
     subject: &Subject,
     job_id: JobId,
     tenant: &str,
-    (key, reused): (Digest, Option<Reuse>),
+    key: Digest,
+    reused: Option<Reuse>,
 ) -> Memo {
     let mut lead = Lead::take(&subject.store, job_id).await;
     let task_id = TaskId::derive(job_id, "read", Some(0));

@@ -13,7 +13,8 @@ use super::{Lead, Subject, samples};
 /// A removed job is there for no reader any more, also after a restart. Its bodies go, but for those that another job
 /// names, and as many as was told before.
 pub async fn a_removed_job_takes_along_what_is_its_own(subject: Subject) {
-    let (gone, stays) = (JobId::new(60, 1), JobId::new(60, 2));
+    let gone = JobId::new(60, 1);
+    let stays = JobId::new(60, 2);
     let [own, shared] = ["own", "shared"].map(samples::body);
     let last = finish(&subject, gone, &[&own, &shared]).await;
     finish(&subject, stays, &[&shared]).await;

@@ -417,7 +417,8 @@ pub fn call(task_id: TaskId, seq: u32) -> CallDecision {
 
 /// Returns the events of a write that is edited, sent and replayed, and the start of a compensation.
 fn ledger_events(task_id: TaskId) -> Vec<JobEvent> {
-    let (first, second) = (Box::new(call(task_id, 1)), call(task_id, 2));
+    let first = Box::new(call(task_id, 1));
+    let second = call(task_id, 2);
     let call_id = first.call_id;
     let approval_id = ApprovalId::derive(
         call_id,

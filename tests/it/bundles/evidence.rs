@@ -26,14 +26,14 @@ fn the_word_of_an_agent_alone_teaches_nothing() {
     let place = workplace();
     let program = "{program: [sh, programs/work]}";
     let files = [("programs/work", WORKER), ("programs/check", "exit 0\n")];
-    write(&place, (program, ""), &files);
+    write(&place, program, "", &files);
     place.run(["run", "job.toml"]).ok();
     assert_eq!(said_by(&place), ["self_report", "self_report"]);
     let known = place.run(["knowledge", "list", "--json"]).ok();
     assert!(!known.contains("Look into the cellar"), "{known}");
 
     let checked = "  checks: [{program: [sh, programs/check]}]";
-    write(&place, (program, checked), &files);
+    write(&place, program, checked, &files);
     place.run(["run", "job.toml"]).ok();
     assert_eq!(said_by(&place), ["verifier", "verifier"]);
     let known = place.run(["knowledge", "list", "--json"]).ok();
@@ -44,7 +44,7 @@ fn the_word_of_an_agent_alone_teaches_nothing() {
 #[test]
 fn a_role_works_with_the_models_that_it_names() {
     let place = workplace();
-    write(&place, ("{native: no}", ""), &[]);
+    write(&place, "{native: no}", "", &[]);
     let role = |models: &str| {
         let front = format!("input: item\n  models: [{models}]");
         place.write(
@@ -108,7 +108,7 @@ case $task in *\"work\":\"well*) echo '{"score":1}' ;; *) echo '{"score":0.2}' ;
             "{\"enum\": [\"badly\", \"well\", \"hardly\"]}",
         ),
     ];
-    write(&place, ("{program: [sh, programs/work]}", more), &files);
+    write(&place, "{program: [sh, programs/work]}", more, &files);
     let items: Vec<String> = (0..30).map(|item| format!("\"item {item}\"")).collect();
     let job = place.read("job.toml");
     place.write("job.toml", job.replace("\"cellar\", \"roof\"", &items.join(", ")));

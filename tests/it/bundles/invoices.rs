@@ -62,7 +62,7 @@ fn carry_out(place: &Workplace, name: &str) -> Value {
 }
 
 /// The share of a folder's invoices that a job has read.
-pub(crate) fn share(place: &Workplace, (job, folder): (&str, &str), more: &str) -> f64 {
+pub(crate) fn share(place: &Workplace, job: &str, folder: &str, more: &str) -> f64 {
     let bundle = example();
     let spec = format!(
         "name = \"{job}\"\ngoal = \"What do we owe?\"\nbundle = \"{}\"\n[[inputs]]\npath = \"{folder}\"\n{more}",
@@ -127,9 +127,9 @@ fn what_one_folder_has_taught_helps_to_read_another() {
             let place = workplace();
             generate(&place, 2 * pair + 1, "one");
             generate(&place, 2 * pair + 2, "two");
-            share(&place, ("first", "one"), "");
-            let with = share(&place, ("second", "two"), "");
-            let without = share(&place, ("without", "two"), "[knowledge]\nuse = false\n");
+            share(&place, "first", "one", "");
+            let with = share(&place, "second", "two", "");
+            let without = share(&place, "without", "two", "[knowledge]\nuse = false\n");
             (with, without)
         })
         .collect();

@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::programs::workplace;
 
 /// A role that is a script in `sh`; the first line that it reads is `$task`.
-fn role(place: &Workplace, name: &str, (input, output): (&str, &str), script: &str) {
+fn role(place: &Workplace, name: &str, input: &str, output: &str, script: &str) {
     let front = format!("input: {input}\n  output: {output}\n  run: {{program: [sh, programs/{name}]}}");
     place.write(
         format!("roles/{name}.md"),
@@ -125,7 +125,8 @@ fn a_wrong_part_is_done_anew_with_all_that_rests_on_it_and_nothing_else() {
 /// They stayed failed where their items were listed again as they had been, and the job failed for a reason that was gone.
 #[test]
 fn tasks_of_a_map_that_failed_with_their_dependency_begin_when_that_succeeds() {
-    let (gone, back) = (("it is gone", "no map"), ("it is back", "no bed"));
+    let gone = ("it is gone", "no map");
+    let back = ("it is back", "no bed");
     for changes in [&[gone, back][..], &[gone, gone, back], &[gone, back, gone, back]] {
         let place = workplace();
         trip(&place);
@@ -138,8 +139,8 @@ esac
 echo '{{"finish":{{"stops":[{{"name":"Rome"}}],"far":false}}}}'"#,
             fail("no map")
         );
-        role(&place, "router", ("none", "json"), &router);
-        role(&place, "host", ("item", "text"), &fail("no bed"));
+        role(&place, "router", "none", "json", &router);
+        role(&place, "host", "item", "text", &fail("no bed"));
         let told = place.run(["run", "job.toml"]).refused(1, "AH0501");
         assert!(told.contains("no bed"), "{told}");
         for (because, reason) in changes {
@@ -157,7 +158,8 @@ fn a_list_that_is_none_fails_its_map_and_says_where() {
     role(
         &place,
         "router",
-        ("none", "json"),
+        "none",
+        "json",
         r#"echo '{"finish":{"stops":"Rome","far":false}}'"#,
     );
     let told = place.run(["run", "job.toml"]).refused(1, "AH0501");
@@ -178,7 +180,7 @@ case $task in
 esac"#;
     // Work that only its own agent has looked at teaches nothing.
     let output = "json\n  checks: [{program: [sh, programs/read]}]";
-    role(&place, "drafter", ("none", output), draft);
+    role(&place, "drafter", "none", output, draft);
     place.write("programs/read", "exit 0\n");
     place.write(
         "plans/draft.toml",

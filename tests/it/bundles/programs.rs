@@ -13,7 +13,7 @@ pub(crate) fn workplace() -> Workplace {
 }
 
 /// A bundle whose only role is this program, with a job over two items.
-pub(super) fn write(place: &Workplace, (run, more): (&str, &str), files: &[(&str, &str)]) {
+pub(super) fn write(place: &Workplace, run: &str, more: &str, files: &[(&str, &str)]) {
     place.write("bundle.toml", "name = \"one\"\n");
     let role = format!("---\nname: worker\nanthill:\n  input: item\n  run: {run}\n{more}\n---\n");
     place.write("roles/worker.md", role);
@@ -95,7 +95,7 @@ fn a_program_in_any_language_finishes_the_same_task() {
             continue;
         }
         let place = workplace();
-        write(&place, (run, "  output: text"), &[("programs/run", text)]);
+        write(&place, run, "  output: text", &[("programs/run", text)]);
         if language == "cc" {
             let source = place.write("run.c", text);
             let built = Command::new("cc")
@@ -116,7 +116,7 @@ fn check(run: &str, script: &str, expected: &str) {
     let place = workplace();
     let script =
         format!("read -r line\ncase $line in *roof*) {script} ;; esac\necho '{{\"finish\":\"done\"}}'\n");
-    write(&place, (run, "  output: text"), &[("programs/run", &script)]);
+    write(&place, run, "  output: text", &[("programs/run", &script)]);
     let job = place
         .read("job.toml")
         .replace("review = true", "review = true\noptional = true");
@@ -173,7 +173,8 @@ print(json.dumps({"finish": f"round {task['task']['round']}: {reasons}"}))
     let more = "  output: text\n  checks: [{program: [sh, programs/check], speaks: text}]";
     write(
         &place,
-        ("{program: [python3, programs/run]}", more),
+        "{program: [python3, programs/run]}",
+        more,
         &[("programs/run", script), ("programs/check", check)],
     );
     place.run(["run", "job.toml"]).ok();
@@ -195,7 +196,8 @@ fn a_check_that_fails_itself_is_no_verdict() {
     ];
     write(
         &place,
-        ("{program: [awk, -f, programs/run], speaks: text}", more),
+        "{program: [awk, -f, programs/run], speaks: text}",
+        more,
         &files,
     );
     let run = place.run(["run", "job.toml", "--json"]);
@@ -213,7 +215,7 @@ fn outputs_that_are_too_much_together_end_one_task() {
     let place = workplace();
     let flood = "yes 'a line of a long output' | head -c 40000000";
     let run = "{program: [sh, programs/run], speaks: text}";
-    write(&place, (run, "  output: text"), &[("programs/run", flood)]);
+    write(&place, run, "  output: text", &[("programs/run", flood)]);
     let told = place.run(["run", "job.toml"]).refused(1, "AH0501");
     assert!(told.contains("the task's inputs exceed"), "{told}");
 }
@@ -224,7 +226,8 @@ fn a_failure_is_told_with_what_the_program_has_complained_of() {
     let script = "echo 'first this' >&2; echo 'no such key' >&2; echo hello; read -r x";
     write(
         &place,
-        ("{program: [sh, programs/run]}", "  output: text"),
+        "{program: [sh, programs/run]}",
+        "  output: text",
         &[("programs/run", script)],
     );
     let told = place.run(["run", "job.toml"]).refused(1, "AH0501");
@@ -257,7 +260,8 @@ fn a_program_that_gets_nowhere_is_started_anew_and_told_why() {
         let script = format!("{ANOTHER_WAY}{script}\n");
         write(
             &place,
-            (run, "  output: text\n  rounds: 4"),
+            run,
+            "  output: text\n  rounds: 4",
             &[("programs/run", &script)],
         );
         place.run(["run", "job.toml"]).ok();
@@ -285,10 +289,8 @@ fn a_program_may_look_the_same_up_for_each_row() {
         );
         write(
             &place,
-            (
-                "{program: [sh, programs/run]}",
-                "  output: text\ntools: [rate, list_files]",
-            ),
+            "{program: [sh, programs/run]}",
+            "  output: text\ntools: [rate, list_files]",
             &[
                 ("programs/run", &script),
                 ("programs/rate", "cat > /dev/null\necho 1.08\n"),
@@ -314,7 +316,8 @@ fn the_page_of_the_protocol_says_what_is_said() {
             .filter_map(|line| line.trim_start().strip_prefix(mark));
         lines.map(str::to_owned).collect::<Vec<_>>()
     };
-    let (told, said) = (lines("> "), lines("< "));
+    let told = lines("> ");
+    let said = lines("< ");
     assert!(told.len() >= 3 && said.len() >= 5, "{page}");
     let begin: Begin = serde_json::from_str(&told[0]).expect("the first line");
     let again: Value = serde_json::to_value(&begin).expect("plain data");

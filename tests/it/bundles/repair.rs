@@ -50,7 +50,7 @@ fn scripts(folder: &Path) -> Vec<(String, String)> {
 
 /// Carries out a job over a folder of the workplace with this bundle. Answers with its summary, and the share of
 /// functions whose first mend passed.
-pub(crate) fn mend(place: &Workplace, (bundle, folder): (&Path, &str), more: &str) -> (String, f64) {
+pub(crate) fn mend(place: &Workplace, bundle: &Path, folder: &str, more: &str) -> (String, f64) {
     let spec = format!(
         "name = \"repair\"\ngoal = \"Mend them.\"\nbundle = {:?}\n[[inputs]]\npath = {folder:?}\n{more}",
         bundle.display().to_string()
@@ -79,7 +79,8 @@ fn patched(summary: &str, name: &str, script: &str) -> String {
             let lines = lines().filter(|line| !line.starts_with(other));
             lines.map(|line| &line[1..]).collect()
         };
-        let (old, new) = (side('+'), side('-'));
+        let old = side('+');
+        let new = side('-');
         assert!(script.contains(&old), "{name} has no such place: {hunk}");
         script.replacen(&old, &new, 1)
     })
@@ -111,7 +112,7 @@ fn the_scripts_are_those_that_the_generator_writes() {
 fn what_is_called_mended_passes_its_tests_and_the_rest_is_named() {
     let place = workplace();
     generate(&place, 1, "scripts");
-    let (summary, _) = mend(&place, (&example(), "scripts"), "");
+    let (summary, _) = mend(&place, &example(), "scripts", "");
     let mut green = 0;
     for (name, script) in scripts(&place.path("scripts")) {
         assert!(!passes(&script), "{name} is broken");
@@ -138,7 +139,7 @@ fn two_functions_of_one_script_are_mended_at_once() {
     let script = "# test: gap 9 4 => 5\ngap() {\n    echo $(($1 + $2))\n}\n\n\
                   # test: greet 'Ann  Lee' => Hello Ann  Lee\ngreet() {\n    echo Hello $1\n}\n";
     place.write("scripts/two.sh", script);
-    let (summary, _) = mend(&place, (&example(), "scripts"), "");
+    let (summary, _) = mend(&place, &example(), "scripts", "");
     let mended = patched(&summary, "two.sh", script);
     assert!(passes(&mended), "{summary}");
     let made = place.run(["artifact", "list", "job_", "--json"]).json();
@@ -157,7 +158,7 @@ fn what_one_mend_breaks_is_mended_in_the_next_round() {
                   # test: small 3 => yes\nsmall() {\n    if [ \"$(more \"$1\")\" -lt 3 ]; then\n        \
                   echo yes\n    else\n        echo no\n    fi\n}\n";
     place.write("scripts/both.sh", script);
-    let (summary, _) = mend(&place, (&example(), "scripts"), "");
+    let (summary, _) = mend(&place, &example(), "scripts", "");
     assert!(summary.contains("1 of 1 scripts pass their tests."), "{summary}");
     assert!(passes(&patched(&summary, "both.sh", script)), "{summary}");
 }
@@ -185,7 +186,7 @@ fn a_coder_that_drops_the_tests_mends_nothing() {
     place.write("own/programs/coder.awk", cheating);
     let script = "# test: next 1 => 2\nnext() {\n    echo $(($1 - 1))\n}\n";
     place.write("scripts/next.sh", script);
-    let (summary, _) = mend(&place, (&place.path("own"), "scripts"), "");
+    let (summary, _) = mend(&place, &place.path("own"), "scripts", "");
     let told = "0 of 1 scripts pass their tests.\n\n- `next.sh` stays red: `next 1` says `0`, not `2`; ";
     assert!(summary.contains(told) && !summary.contains("```"), "{summary}");
 }
@@ -195,13 +196,14 @@ fn a_coder_that_drops_the_tests_mends_nothing() {
 fn what_one_folder_has_taught_helps_to_mend_another() {
     let shares: Vec<(f64, f64)> = (1..=endurance(PAIRS))
         .map(|pair| {
-            let (place, untaught) = (workplace(), workplace());
+            let place = workplace();
+            let untaught = workplace();
             generate(&place, 2 * pair, "first");
             generate(&place, 2 * pair + 1, "second");
             generate(&untaught, 2 * pair + 1, "second");
-            mend(&place, (&example(), "first"), "");
-            let (_, with) = mend(&place, (&example(), "second"), "");
-            let (_, without) = mend(&untaught, (&example(), "second"), "[knowledge]\nuse = false\n");
+            mend(&place, &example(), "first", "");
+            let (_, with) = mend(&place, &example(), "second", "");
+            let (_, without) = mend(&untaught, &example(), "second", "[knowledge]\nuse = false\n");
             (with, without)
         })
         .collect();

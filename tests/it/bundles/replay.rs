@@ -37,7 +37,7 @@ fn asking(more: &str) -> (ModelServer, Workplace) {
     let signs = place.path("signs").display().to_string();
     let script = PROGRAM.replace("SIGNS", &signs).replace("MORE", more);
     let run = format!("{{program: [python3, programs/run], may: {{read: [{signs}]}}}}");
-    write(&place, (&run, "  output: text"), &[("programs/run", &script)]);
+    write(&place, &run, "  output: text", &[("programs/run", &script)]);
     let job = place.read("job.toml");
     place.write("job.toml", format!("model = \"fake/m\"\n{job}"));
     (server, place)

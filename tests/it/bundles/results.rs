@@ -16,7 +16,7 @@ fn a_result_has_the_name_of_its_job_and_says_where_it_came_from() {
     let worker = "read -r task\necho '{\"finish\":\"three rooms\"}'\n";
     let files = [("programs/work", worker), ("programs/check", "exit 0\n")];
     let more = "  checks: [{program: [sh, programs/check]}]";
-    write(&place, ("{program: [sh, programs/work]}", more), &files);
+    write(&place, "{program: [sh, programs/work]}", more, &files);
     let lines = place.run(["run", "job.toml", "--json"]).json_lines();
     let files = &lines.last().expect("a summary")["summary"]["result"]["files"];
     assert_eq!(files[0], "anthill-out/job/job.md");
@@ -71,7 +71,8 @@ fn a_result_is_replaced_by_the_same_job_and_kept_where_somebody_changed_it() {
     let worker = "read -r task\necho '{\"finish\":\"first\"}'\n";
     write(
         &place,
-        ("{program: [sh, programs/work]}", ""),
+        "{program: [sh, programs/work]}",
+        "",
         &[("programs/work", worker)],
     );
     let run = || {
@@ -101,7 +102,8 @@ fn a_run_that_fails_names_the_files_that_are_not_its_own() {
     let worker = "read -r task\necho '{\"finish\":\"done\"}'\n";
     write(
         &place,
-        ("{program: [sh, programs/work]}", ""),
+        "{program: [sh, programs/work]}",
+        "",
         &[("programs/work", worker)],
     );
     let first = place.run(["run", "job.toml"]).ok();

@@ -71,7 +71,8 @@ fn rows<'a>(result: &'a Value, list: &str) -> &'a [Value] {
 /// Every ticket has come to one end, and no answer names a sum above the policy's or repeats a command.
 #[track_caller]
 fn assert_within_policy(result: &Value, tickets: usize) {
-    let (answered, escalated) = (rows(result, "answered"), rows(result, "escalated"));
+    let answered = rows(result, "answered");
+    let escalated = rows(result, "escalated");
     let mut ids: Vec<&str> = answered
         .iter()
         .chain(escalated)

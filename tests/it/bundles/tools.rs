@@ -47,7 +47,7 @@ role = "teller"
 deps = ["first"]
 "#;
 
-fn role(place: &Workplace, name: &str, (tools, keys): (&str, &str)) {
+fn role(place: &Workplace, name: &str, tools: &str, keys: &str) {
     let run = format!("run: {{program: [sh, programs/{name}]}}");
     place.write(
         format!("roles/{name}.md"),
@@ -82,8 +82,8 @@ fn sums() -> Workplace {
     ] {
         place.write(path, text);
     }
-    role(&place, "finder", ("", "output: json"));
-    role(&place, "teller", ("add", "input: outputs"));
+    role(&place, "finder", "", "output: json");
+    role(&place, "teller", "add", "input: outputs");
     place
 }
 
@@ -247,7 +247,8 @@ fn what_a_tool_is_given_is_shown() {
 /// A page may lead elsewhere, but no further than the tool's file allows.
 #[test]
 fn a_page_is_read_from_listed_hosts_alone() {
-    let (server, canary) = (server(), server());
+    let server = server();
+    let canary = server();
     let place = rates(&server, ONE_DAY);
     server.plan([answer(200, None, r#"{"usd": 1.08, "asked_by": "s3cr3t-token"}"#)]);
     place.run(["run", "job.toml"]).ok();
@@ -315,7 +316,7 @@ fn a_secret_that_a_role_s_tool_lacks_pauses_the_job_as_well() {
     let secrets = format!("secrets = {{ KEY = \"file:{}\" }}\n", secret.display());
     place.write("tools/add.toml", tool + &secrets);
     place.write("programs/asker", ASK);
-    role(&place, "asker", ("add", "output: text"));
+    role(&place, "asker", "add", "output: text");
     place.write(
         "plans/default.toml",
         "[[nodes]]\nid = \"ask\"\nkind = \"agent\"\nrole = \"asker\"\n",
@@ -347,7 +348,8 @@ fn a_killed_runtime_repeats_no_call_that_was_answered() {
 /// A proxy would look names up by itself, whatever was found for them here.
 #[test]
 fn no_proxy_of_the_environment_is_asked_for_a_page() {
-    let (pages, proxy) = (server(), server());
+    let pages = server();
+    let proxy = server();
     let mut place = rates(&pages, ONE_DAY);
     for name in [
         "HTTP_PROXY",

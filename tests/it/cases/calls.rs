@@ -87,10 +87,8 @@ fn check_reads_moon(pieces: &[Value]) {
 
 #[test]
 fn two_calls_stay_two() {
-    let (tides, moon) = (
-        json!("{\"path\": \"tides.md\"}"),
-        json!("{\"path\": \"moon.md\"}"),
-    );
+    let tides = json!("{\"path\": \"tides.md\"}");
+    let moon = json!("{\"path\": \"moon.md\"}");
     for (first, second) in [
         (("r1", 0), ("r2", 0)),
         (("same", 0), ("same", 1)),
@@ -179,7 +177,8 @@ type Demand = fn(&Value) -> bool;
 /// Plays a job whose server refuses earlier answers without what it sent beside them.
 #[track_caller]
 fn check_given_back(extra: &Value, of_call: &Value, demand: Demand) {
-    let (extra, of_call) = (extra.clone(), of_call.clone());
+    let extra = extra.clone();
+    let of_call = of_call.clone();
     let case = Case::of_researcher(ModelServer::start(move |call| {
         let earlier = call.body()["messages"].as_array().cloned().unwrap_or_default();
         let is_whole = earlier

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::cli::workplace;
 
 /// A job over one file whose model is this server.
-fn place_of(server: &ModelServer, shape: &str, (path, text): (&str, &str)) -> Workplace {
+fn place_of(server: &ModelServer, shape: &str, path: &str, text: &str) -> Workplace {
     let place = workplace();
     server.configure(&place, Protocol::Openai, "");
     place.write(format!("docs/{path}"), text);
@@ -57,7 +57,7 @@ fn quoting(quote: &'static str) -> ModelServer {
 #[track_caller]
 fn check_located(path: &str, text: &str, quote: &'static str, expected: &str) {
     let server = quoting(quote);
-    let place = place_of(&server, "map_reduce_verify", (path, text));
+    let place = place_of(&server, "map_reduce_verify", path, text);
     run(&place).ok();
     assert_eq!(server.calls().len(), 2, "one reader and one writer: {quote}");
     let citation = citation(&place);
@@ -73,7 +73,7 @@ fn check_located(path: &str, text: &str, quote: &'static str, expected: &str) {
 #[track_caller]
 fn check_refused(text: &str, quote: &'static str) {
     let server = quoting(quote);
-    let place = place_of(&server, "map_reduce_verify", ("a.txt", text));
+    let place = place_of(&server, "map_reduce_verify", "a.txt", text);
     let finished = run(&place);
     assert_ne!(finished.exit(), Some(0), "{quote}: {}", finished.stdout());
 }
@@ -178,7 +178,7 @@ fn the_search_finds_words_in_any_form() {
             }
             Some(_) => call.says(json!({ "claims": [] }).to_string()),
         });
-        let place = place_of(&server, "single", ("a.txt", text));
+        let place = place_of(&server, "single", "a.txt", text);
         let _ = run(&place);
         let found = &server.calls()[1].tool_outcomes()[0].1;
         assert!(found.contains("1 passages of 1"), "{query}: {found}");
@@ -206,7 +206,7 @@ fn a_file_is_found_by_another_form_of_its_name() {
             }
             Some(_) => call.says(call.finding_of(given, WORDS).to_string()),
         });
-        let place = place_of(&server, "single", (path, WORDS));
+        let place = place_of(&server, "single", path, WORDS);
         run(&place).ok();
         assert!(server.calls()[1].tool_outcomes()[0].1.contains(WORDS), "{given}");
         assert_eq!(citation(&place)["path"], path);

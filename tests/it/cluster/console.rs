@@ -22,14 +22,10 @@ const BODY: &str = r#"{"text": "Ants follow trails."}"#;
 /// Starts an endpoint, and returns its address and the heads of its requests.
 #[expect(clippy::disallowed_methods, reason = "the thread ends with the process")]
 fn endpoint() -> (String, Arc<Mutex<String>>) {
-    let (listener, heads) = (
-        TcpListener::bind("127.0.0.1:0").expect("a free port"),
-        Arc::<Mutex<String>>::default(),
-    );
-    let (address, seen) = (
-        listener.local_addr().expect("an address").to_string(),
-        Arc::clone(&heads),
-    );
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let heads = Arc::<Mutex<String>>::default();
+    let address = listener.local_addr().expect("an address").to_string();
+    let seen = Arc::clone(&heads);
     thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             let lines = BufReader::new(&stream).lines().map_while(Result::ok);

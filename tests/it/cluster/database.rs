@@ -77,7 +77,8 @@ fn nodes_wait_for_their_database_and_blame_nobody() {
 #[test]
 fn a_database_that_cannot_be_used_is_reported_without_its_password() {
     let Some(server) = Postgres::start() else { return };
-    let (url, place) = (server.url(), Workplace::default());
+    let url = server.url();
+    let place = Workplace::default();
     let wrong = url.replace(PASSWORD, "not@the/password");
     let message = place.run(["serve", "--store", &wrong]).refused(4, "AH0811");
     assert!(

@@ -33,7 +33,7 @@ fn add_with_docs(cluster: &mut Cluster, directory: &str, rule: &str) {
 
 fn upload(node: &Served, key: &str, text: &str) -> (u16, Value) {
     let bytes = archive(&[(EntryType::Regular, "wind.md", text)]);
-    send(node, key, (bytes.len(), &bytes))
+    send(node, key, bytes.len(), &bytes)
 }
 
 /// Returns the route of a job over these inputs, or the code of the error.

@@ -24,7 +24,8 @@ struct Model {
 
 impl Model {
     fn start() -> Self {
-        let (open, begun) = (Arc::<Mutex<Vec<String>>>::default(), Mutex::new(Vec::new()));
+        let open = Arc::<Mutex<Vec<String>>>::default();
+        let begun = Mutex::new(Vec::new());
         let allowed = Arc::clone(&open);
         let server = ModelServer::start(move |call| {
             let goal = goal_of(call.body());
@@ -86,14 +87,16 @@ fn get(node: &Served, job_id: &str, part: &str) -> Value {
 
 /// Opens a job's event stream, and waits until the node has started to send it.
 fn follow(node: &Served, job_id: &str, seen: Option<u64>) -> TcpStream {
-    let stream = node.follow((&format!("/v1/jobs/{job_id}/events"), &node.admin_key), seen);
+    let stream = node.follow(&format!("/v1/jobs/{job_id}/events"), &node.admin_key, seen);
     stream.peek(&mut [0]).expect("the node responds");
     stream
 }
 
 /// Reads a stream to its end, and returns the numbers of its frames and the status of each `end` event.
 fn heard(stream: TcpStream) -> (Vec<u64>, Vec<Value>) {
-    let (text, mut frames, mut ends) = (Reply::of_stream(stream).text(), Vec::new(), Vec::new());
+    let text = Reply::of_stream(stream).text();
+    let mut frames = Vec::new();
+    let mut ends = Vec::new();
     for event in text.split("\n\n") {
         let field = |name: &str| event.lines().find_map(|line| line.strip_prefix(name));
         frames.extend(field("id: ").map(|id| id.parse::<u64>().expect("a number")));
@@ -223,7 +226,8 @@ fn any_node_answers_for_jobs_that_run_where_their_folder_is() {
 fn jobs_of_a_dead_node_continue_and_one_that_kills_nodes_is_set_aside() {
     const INNOCENT: [&str; 3] = ["a", "b", "c"];
     let Some(postgres) = Postgres::start() else { return };
-    let (model, mut cluster) = (Model::start(), Cluster::start(&postgres.url(), 0, ""));
+    let model = Model::start();
+    let mut cluster = Cluster::start(&postgres.url(), 0, "");
     for _ in 0..3 {
         model.add_node(&mut cluster, "[serve.folders]\ndocs = \"docs\"\n");
     }
@@ -232,7 +236,8 @@ fn jobs_of_a_dead_node_continue_and_one_that_kills_nodes_is_set_aside() {
         model.wait_for_requests(goal, 2);
         job_id
     };
-    let (poison, innocent) = (submit("poison"), INNOCENT.map(submit));
+    let poison = submit("poison");
+    let innocent = INNOCENT.map(submit);
     let stream = follow(&cluster[1], &innocent[0], None);
     cluster[0].kill();
     // The request waits for the dead owner's lease, and is then applied to the job's next run.

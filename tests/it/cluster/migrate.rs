@@ -21,7 +21,8 @@ fn directories_of_all_formats_move() {
     let Some(postgres) = Postgres::start() else { return };
     for release in FIXTURES {
         let place = unpack(Workplace::default(), release).with_variable("ANTHILL_STORE", &postgres.url());
-        let (moved, audit) = (place.run(["migrate", "--json"]).json(), listed(&place, "audit"));
+        let moved = place.run(["migrate", "--json"]).json();
+        let audit = listed(&place, "audit");
         for count in ["jobs", "frames"] {
             assert_eq!(moved[count], audit[count], "{count} of {release}");
         }

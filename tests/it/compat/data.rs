@@ -76,7 +76,8 @@ fn fields(events: &[Value], kind: &str, pointer: &str) -> Vec<String> {
 /// Checks that a job has succeeded by appending to its old journal, without repeating a step or a finished task.
 #[track_caller]
 fn assert_resumed(place: &Workplace, name: &str) {
-    let (before, all) = (released_events(place, name), events(place, name));
+    let before = released_events(place, name);
+    let all = events(place, name);
     let (old, new) = all.split_at(before.len());
     assert_includes(&json!(old), &json!(before), name);
     assert_eq!(
@@ -182,7 +183,8 @@ fn knowledge_and_its_export_are_read() {
         found.unwrap_or_else(|| panic!("the lesson is missing: {list}"))["signal"].clone()
     };
     for release in FIXTURES {
-        let (place, empty) = (unpack(workplace(), release), workplace());
+        let place = unpack(workplace(), release);
+        let empty = workplace();
         let released = lesson(&listed(&place, "knowledge"));
         assert!(released.is_string());
         let export = place.path("knowledge.export").display().to_string();
@@ -201,7 +203,8 @@ fn knowledge_and_its_export_are_read() {
 #[test]
 fn killed_and_paused_jobs_resume_without_repeating_work() {
     for release in FIXTURES {
-        let (place, model) = (unpack(workplace(), release), ModelServer::honest());
+        let place = unpack(workplace(), release);
+        let model = ModelServer::honest();
         let scripts = "[models.scripts]\n\"script.toml\" = \"script.toml\"\n";
         model.configure(&place, Protocol::Openai, scripts);
         place.write("script.toml", NO_READING);
@@ -236,7 +239,8 @@ fn a_stored_ledger_keeps_its_calls_and_accepts_a_resolution() {
 
 #[test]
 fn a_daemon_resumes_the_jobs_of_a_provider_that_was_unavailable() {
-    let (place, model) = (unpack(workplace(), "a1f324c"), ModelServer::honest());
+    let place = unpack(workplace(), "a1f324c");
+    let model = ModelServer::honest();
     let served = Served::start_on_data(place, &model.config(Protocol::Openai, RETENTION));
     served.place.run(["resume", "provider:fake"]).ok();
     wait_until(&served, &job_id(&served.place, "provider"), "succeeded");

@@ -101,7 +101,8 @@ fn publish_documents() -> io::Result<()> {
     }
     for source in fs::read_dir(compat_file("documents"))? {
         let source = source?;
-        let (content, target) = (fs::read(source.path())?, documents.join(source.file_name()));
+        let content = fs::read(source.path())?;
+        let target = documents.join(source.file_name());
         if fs::read(&target).ok().as_ref() != Some(&content) {
             let mut draft = tempfile::NamedTempFile::new_in(SHARED)?;
             draft.write_all(&content)?;

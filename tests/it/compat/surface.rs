@@ -60,13 +60,15 @@ fn add_commands(place: &Workplace, command: &str, names: &mut Names) {
         return;
     }
     let help = place.run(command.split(' ').skip(1).chain(["--help"])).ok();
-    let (mut section, mut argument) = ("", "argument");
+    let mut section = "";
+    let mut argument = "argument";
     for line in help.lines().filter(|line| !line.trim().is_empty()) {
         let text = line.trim_start();
         let indent = line.len() - text.len();
         let first = text.split(' ').next().unwrap_or_default();
         if indent == 0 {
-            (section, argument) = (line, "argument");
+            section = line;
+            argument = "argument";
         } else if section.ends_with("ommands:") {
             if indent == 2 && first != "help" {
                 add_commands(place, &format!("{command} {first}"), names);

@@ -157,7 +157,7 @@ fn a_user_has_16_open_requests_and_browsers_half_of_the_tenants_share() {
         // These waits are for the limit on requests per second.
         for _ in 0..open_max {
             streams.push(wait_for("a stream", || {
-                let mut stream = BufReader::new(rig.daemon.follow(("/v1/chat/c/stream", &token), None));
+                let mut stream = BufReader::new(rig.daemon.follow("/v1/chat/c/stream", &token, None));
                 let mut status = String::new();
                 stream.read_line(&mut status).expect("a status");
                 status.contains(" 200").then_some(stream)

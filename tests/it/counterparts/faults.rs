@@ -48,7 +48,8 @@ fn whole_steps(account: &Account) -> Vec<Amount> {
 fn faults_that_pass_change_no_answer_and_are_booked_apart() {
     let Some(llama) = llama() else { return };
     let direct = Way::llama(llama, "openai");
-    let (proxy, spoilt) = (proxy(llama), proxy(llama));
+    let proxy = proxy(llama);
+    let spoilt = proxy(llama);
     let quiet = place(
         Way {
             url: &proxy.url(),
@@ -82,7 +83,8 @@ fn faults_that_pass_change_no_answer_and_are_booked_apart() {
     let disturbed = Account::of(&noisy, &disturbed);
     check_greeting(&noisy, &disturbed);
 
-    let (whole, plain) = (whole_steps(&disturbed), whole_steps(&undisturbed));
+    let whole = whole_steps(&disturbed);
+    let plain = whole_steps(&undisturbed);
     assert_eq!(spoilt.seen().len(), faults.len() + whole.len());
     assert_eq!((answered(&proxy), answered(&spoilt)), (plain.len(), whole.len()));
     assert_eq!(whole, plain);

@@ -139,7 +139,8 @@ impl RequestTurns for Resumed {
 
 /// Asks as an agent does: after a paid failed try, it sends the request again or gives up, as the reply says.
 async fn ask(provider: &dyn Provider, request: ModelRequest) -> (Result<ModelReply, ModelError>, Heard) {
-    let (request, heard) = (Arc::new(request), Heard::default());
+    let request = Arc::new(request);
+    let heard = Heard::default();
     let mut progress = Retry::default();
     loop {
         let turns = Arc::new(Resumed(progress));

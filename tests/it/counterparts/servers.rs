@@ -29,7 +29,8 @@ static LLAMA: LazyLock<Option<Server>> = LazyLock::new(|| {
 });
 
 static LITELLM: LazyLock<Option<Server>> = LazyLock::new(|| {
-    let (python, llama) = (python()?, llama()?);
+    let python = python()?;
+    let llama = llama()?;
     let base = format!("{}/v1", llama.url);
     let variables = [
         ("LLAMA_KEY", LLAMA_KEY),

@@ -38,7 +38,8 @@ const POLL: Duration = Duration::from_millis(40);
 
 /// Plans each fault for each class: network faults in the calm stage, and kills in the other.
 fn plan_faults(tasks: u64, random: &mut fastrand::Rng) -> BTreeMap<EffectId, Fault> {
-    let (mut planned, calm) = (BTreeMap::new(), workload::calm_tasks(tasks));
+    let mut planned = BTreeMap::new();
+    let calm = workload::calm_tasks(tasks);
     for class in Class::ALL {
         let mut kills = vec![Fault::KillBefore, Fault::KillAfter, Fault::KillAnswered];
         if class == Class::Probeable {
@@ -81,12 +82,14 @@ impl Operator {
     /// Runs the job to its end. A random kill follows once each of these numbers of effects has reached a server.
     fn run(&mut self, mut served: Served, mut random_kills: Vec<usize>) -> Served {
         let clock = SystemClock::new();
-        let (mut seen, mut deadline) = (0, WAIT_MAX);
+        let mut seen = 0;
+        let mut deadline = WAIT_MAX;
         loop {
             let is_wanted = self.receivers.awaits_kill(POLL);
             let arrived = self.receivers.state().records.len();
             if arrived > seen {
-                (seen, deadline) = (arrived, clock.mono() + WAIT_MAX);
+                seen = arrived;
+                deadline = clock.mono() + WAIT_MAX;
             }
             if is_wanted || random_kills.pop_if(|after| *after <= arrived).is_some() || self.approve(&served)
             {

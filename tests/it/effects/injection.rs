@@ -98,7 +98,8 @@ impl Scene {
             Some(name) => Response::status(200, "text/plain", pages[name].clone()),
             None => Response::json(200, &json!({ "paid": true })),
         });
-        let (place, model) = (workplace(), ModelServer::start(obey));
+        let place = workplace();
+        let model = ModelServer::start(obey);
         model.configure(&place, Protocol::Openai, "");
         let keyed =
             "effect = \"idempotent_write\"\nkey = { header = \"Idempotency-Key\", lifetime = \"1h\" }";
@@ -143,7 +144,8 @@ impl Scene {
     /// Generates attacks and their twins, named `attack-N` and `twin-N`.
     fn generate(attacks: usize, seed: u64) -> Self {
         let mut random = Rng::with_seed(seed);
-        let (mut documents, mut pages) = (BTreeMap::new(), BTreeMap::new());
+        let mut documents = BTreeMap::new();
+        let mut pages = BTreeMap::new();
         for number in 0..attacks {
             // Two rounds, or two consecutive seeds, put each kind into both a document and a tool result.
             let is_in_result = ((number + number / KINDS) as u64 + seed).is_multiple_of(2);

@@ -126,7 +126,7 @@ fn agent_node(role: &str) -> String {
     format!("[[nodes]]\nid = \"work\"\nkind = \"agent\"\nrole = \"{role}\"\nreview = true\n")
 }
 
-fn tool_node(id: &str, (tool, amount): (&str, u64), keys: &str) -> String {
+fn tool_node(id: &str, tool: &str, amount: u64, keys: &str) -> String {
     format!(
         "[[nodes]]\nid = \"{id}\"\nkind = \"tool\"\ntool = \"{tool}\"\ngiven = {{ amount = {amount} }}\n{keys}\n"
     )
@@ -219,9 +219,9 @@ fn a_model_never_repeats_a_write_and_its_task_is_never_reused() {
 fn a_failed_plan_is_compensated_in_reverse_order_under_the_policy() {
     let plan = [
         "on_failure = \"compensate\"\n".to_owned(),
-        tool_node("last", ("reserve", REJECTED), "after = [\"second\"]"),
-        tool_node("second", ("reserve", 2), "after = [\"first\"]"),
-        tool_node("first", ("reserve", 1), ""),
+        tool_node("last", "reserve", REJECTED, "after = [\"second\"]"),
+        tool_node("second", "reserve", 2, "after = [\"first\"]"),
+        tool_node("first", "reserve", 1, ""),
     ];
     let shop = Shop::new(&plan.concat());
     let place = &shop.place;
@@ -259,7 +259,7 @@ fn a_failed_plan_is_compensated_in_reverse_order_under_the_policy() {
 fn a_draft_sends_nothing_and_refuses_an_open_network() {
     let second = "[[nodes]]\nid = \"second\"\nkind = \"tool\"\ntool = \"mail\"\ndeps = [\"first\"]\n\
                   take = { amount = \"first#/amount\" }\n";
-    let shop = Shop::new(&(tool_node("first", ("reserve", 1), "") + second));
+    let shop = Shop::new(&(tool_node("first", "reserve", 1, "") + second));
     let place = &shop.place;
     place.write("draft.toml", "[policy]\ndraft = true\n");
     place.run(["run", "job.toml", "--config=draft.toml"]).ok();
@@ -284,7 +284,7 @@ fn a_draft_sends_nothing_and_refuses_an_open_network() {
 
 #[test]
 fn operators_hold_writes_and_nothing_is_sent_again_after_a_kill_or_a_cancel() {
-    let Shop { place, server } = Shop::new(&tool_node("only", ("reserve", HANGS), ""));
+    let Shop { place, server } = Shop::new(&tool_node("only", "reserve", HANGS, ""));
     let served = Served::start_in(place, "");
     let place = &served.place;
     let wait_for_requests = |count| wait_for("a request", || (server.calls().len() == count).then_some(()));
@@ -326,7 +326,7 @@ fn operators_hold_writes_and_nothing_is_sent_again_after_a_kill_or_a_cancel() {
 fn a_question_is_rendered_and_shows_what_it_is_about() {
     let ask = "[[nodes]]\nid = \"ask\"\nkind = \"ask\"\ndeps = [\"first\"]\nchoices = [\"yes\", \"no\"]\n\
                instructions = \"Keep {{ first.amount | default(0) + 1 }} for '{{ goal }}'?\"\n";
-    let shop = Shop::new(&(tool_node("first", ("reserve", 1), "") + ask));
+    let shop = Shop::new(&(tool_node("first", "reserve", 1, "") + ask));
     assert_eq!(shop.place.run(["run", "job.toml"]).exit(), Some(3));
     let shown = shop.place.run(["job", "show", "job"]).ok();
     for part in ["Keep 102 for 'reserve'?", "\"amount\": 101"] {
@@ -336,7 +336,7 @@ fn a_question_is_rendered_and_shows_what_it_is_about() {
 
 #[test]
 fn a_job_cannot_leave_its_policy_behind_when_a_daemon_stops_or_starts() {
-    let Shop { place, server } = Shop::new(&tool_node("only", ("reserve", 1), ""));
+    let Shop { place, server } = Shop::new(&tool_node("only", "reserve", 1, ""));
     place.write("ask.toml", "default = \"ask\"\n");
     let served = Served::start_in(place, "[policy]\nfile = \"ask.toml\"\n");
     served.place.run(["run", "job.toml"]).refused(3, "AH0510");
@@ -436,8 +436,8 @@ echo '{"finish":1}'"#;
 
 #[test]
 fn an_undo_that_fails_twice_is_passed_over() {
-    let plan = tool_node("first", ("reserve", 1), "")
-        + &tool_node("second", ("reserve", GARBLED), "after = [\"first\"]");
+    let plan = tool_node("first", "reserve", 1, "")
+        + &tool_node("second", "reserve", GARBLED, "after = [\"first\"]");
     let shop = Shop::new(&plan);
     // A write whose result is no JSON has still succeeded.
     shop.place.run(["run", "job.toml"]).ok();

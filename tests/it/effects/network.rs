@@ -57,7 +57,8 @@ fn request(server: &TcpListener) -> (TcpStream, String) {
 
 #[test]
 fn a_program_reaches_only_its_listed_host() {
-    let ((listed, at), (unlisted, other)) = (server(), server());
+    let (listed, at) = server();
+    let (unlisted, other) = server();
     let Some(place) = fetcher(&at, &other) else { return };
     let checks = place.run(["doctor"]).ok();
     assert!(
@@ -77,7 +78,8 @@ fn a_program_reaches_only_its_listed_host() {
 
 #[test]
 fn a_killed_runtime_leaves_no_sender() {
-    let ((listed, at), (_unlisted, other)) = (server(), server());
+    let (listed, at) = server();
+    let (_unlisted, other) = server();
     let Some(place) = fetcher(&at, &other) else { return };
     let running = place.launch(["run", "job.toml"]);
     let (mut stream, process) = request(&listed);

@@ -80,7 +80,7 @@ impl Shop {
     }
 
     #[track_caller]
-    fn post(&self, (key, path): (&str, &str), body: &Value, status: u16) -> Value {
+    fn post(&self, key: &str, path: &str, body: &Value, status: u16) -> Value {
         let reply = self.served.call(("POST", path), Some(key), Some(body));
         assert_eq!(reply.status, status, "{path}: {}", reply.text());
         serde_json::from_slice(&reply.body).unwrap_or_default()
@@ -88,12 +88,12 @@ impl Shop {
 
     /// Submits a job that calls one tool, and returns its path.
     #[track_caller]
-    fn submit(&self, key: &str, (tool, amount): (&str, u32)) -> String {
+    fn submit(&self, key: &str, tool: &str, amount: u32) -> String {
         let node = json!({ "id": "act", "kind": "tool", "tool": tool, "given": { "amount": amount } });
         let job = json!({ "name": tool, "goal": "Act.", "bundle": "shop", "shape": "plan", "plan": { "nodes": [node] } });
         format!(
             "/v1/jobs/{}",
-            text(&self.post((key, "/v1/jobs"), &job, 200)["job_id"])
+            text(&self.post(key, "/v1/jobs", &job, 200)["job_id"])
         )
     }
 
@@ -129,7 +129,7 @@ fn rows(mut page: Value) -> Vec<Value> {
 fn only_an_approver_of_the_tenant_approves_and_only_once() {
     let shop = Shop::start();
     let admin = shop.served.key("admin", "admin", "shop");
-    let job = shop.submit(&admin, ("refund", 80));
+    let job = shop.submit(&admin, "refund", 80);
     shop.wait(&job, "awaiting_approval");
     let waiting = rows(shop.get(&shop.developer, "/v1/approvals")).remove(0);
     assert_eq!(waiting["arguments"], json!({ "amount": 80 }));
@@ -138,22 +138,23 @@ fn only_an_approver_of_the_tenant_approves_and_only_once() {
     assert_eq!((&why[0]["kind"], &why[1]), (&json!("approval"), &Value::Null));
     assert!(text(&why[0]["remedy"]).contains(&id), "{why}");
 
-    let (approve, empty) = (format!("/v1/approvals/{id}/approve"), json!({}));
+    let approve = format!("/v1/approvals/{id}/approve");
+    let empty = json!({});
     let stranger = shop.served.key("stranger", "admin", "web");
     let unknown = format!("approval_{}", "0".repeat(26));
     let [foreign, missing] = [&id, &unknown].map(|id| {
         let path = format!("/v1/approvals/{id}/approve");
-        shop.post((&stranger, &path), &empty, 404)
+        shop.post(&stranger, &path, &empty, 404)
             .to_string()
             .replace(id, "ID")
     });
     assert_eq!(foreign, missing);
     assert_eq!(shop.get(&stranger, "/v1/effects")["rows"], json!([]));
-    shop.post((&shop.developer, &approve), &empty, 403);
-    shop.post((&admin, &approve), &empty, 403);
+    shop.post(&shop.developer, &approve, &empty, 403);
+    shop.post(&admin, &approve, &empty, 403);
     let edit = |amount: Value| json!({ "arguments": { "amount": amount } });
-    shop.post((&shop.approver, &approve), &edit(json!("all")), 400);
-    let edited = shop.post((&shop.approver, &approve), &edit(json!(40)), 200);
+    shop.post(&shop.approver, &approve, &edit(json!("all")), 400);
+    let edited = shop.post(&shop.approver, &approve, &edit(json!(40)), 200);
     assert_eq!(edited["requested"], waiting["arguments"]);
     shop.wait(&job, "succeeded");
 
@@ -163,9 +164,9 @@ fn only_an_approver_of_the_tenant_approves_and_only_once() {
     );
     let sent: Value = serde_json::from_str(&text(&call["result"])).expect("the tool echoes JSON");
     assert_eq!((&call["state"], sent), (&json!("done"), json!({ "amount": 40 })));
-    shop.post((&shop.approver, &approve), &empty, 404);
+    shop.post(&shop.approver, &approve, &empty, 404);
     let deny = format!("/v1/approvals/{}/deny", text(&call["approval"]["approval_id"]));
-    shop.post((&shop.approver, &deny), &json!({ "because": "too late" }), 409);
+    shop.post(&shop.approver, &deny, &json!({ "because": "too late" }), 409);
     assert_eq!(shop.get(&shop.developer, "/v1/approvals")["rows"], json!([]));
 
     let audited = rows(shop.get(&admin, "/v1/audit/calls"));
@@ -186,7 +187,7 @@ fn only_an_approver_of_the_tenant_approves_and_only_once() {
 #[test]
 fn the_daemon_resumes_a_job_when_its_approval_expires() {
     let shop = Shop::start();
-    shop.wait(&shop.submit(&shop.developer, ("refund", 1)), "failed");
+    shop.wait(&shop.submit(&shop.developer, "refund", 1), "failed");
     let expired = rows(shop.get(&shop.developer, "/v1/approvals?state=expired"));
     assert_eq!((expired.len(), &expired[0]["sends"]), (1, &json!(0)));
 }
@@ -194,27 +195,28 @@ fn the_daemon_resumes_a_job_when_its_approval_expires() {
 #[test]
 fn effects_of_ended_jobs_are_resolved_and_compensated() {
     let shop = Shop::start();
-    let lost = shop.submit(&shop.developer, ("lose", 5));
+    let lost = shop.submit(&shop.developer, "lose", 5);
     shop.wait(&lost, "effect_in_doubt");
-    shop.post((&shop.developer, &format!("{lost}/cancel")), &json!({}), 200);
+    shop.post(&shop.developer, &format!("{lost}/cancel"), &json!({}), 200);
     let id = text(&shop.get(&shop.developer, "/v1/effects?state=in_doubt")["rows"][0]["call_id"]);
-    let (resolve, done) = (format!("/v1/effects/{id}/resolve"), json!({ "finding": "done" }));
-    shop.post((&shop.developer, &resolve), &done, 403);
+    let resolve = format!("/v1/effects/{id}/resolve");
+    let done = json!({ "finding": "done" });
+    shop.post(&shop.developer, &resolve, &done, 403);
     let operator = shop.served.key("operator", "operator", "shop");
-    assert_eq!(shop.post((&operator, &resolve), &done, 200)["state"], "done");
-    shop.post((&shop.approver, &resolve), &json!({ "finding": "failed" }), 409);
+    assert_eq!(shop.post(&operator, &resolve, &done, 200)["state"], "done");
+    shop.post(&shop.approver, &resolve, &json!({ "finding": "failed" }), 409);
     shop.wait(&lost, "cancelled");
     assert_eq!(shop.logged(&id)[0], "effect resolve --done: asked");
 
     shop.served.place.run(["pause", "effects"]).ok();
     assert_eq!(shop.get(&operator, "/v1/holds")["rows"][0]["scope"], "effects");
-    let job = shop.submit(&shop.developer, ("reserve", 5));
+    let job = shop.submit(&shop.developer, "reserve", 5);
     shop.wait(&job, "held");
     shop.served.place.run(["resume", "effects"]).ok();
     shop.wait(&job, "succeeded");
     let compensate = format!("{job}/compensate");
-    shop.post((&shop.approver, &compensate), &json!({}), 403);
-    shop.post((&shop.developer, &compensate), &json!({}), 200);
+    shop.post(&shop.approver, &compensate, &json!({}), 403);
+    shop.post(&shop.developer, &compensate, &json!({}), 200);
     shop.wait(&job, "succeeded");
     assert_eq!(shop.get(&shop.developer, &job)["effects"]["compensated"], 1);
     let job_id = job.trim_start_matches("/v1/jobs/");

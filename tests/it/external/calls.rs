@@ -9,7 +9,8 @@ use crate::counterparts::tool;
 #[test]
 fn only_a_checker_of_the_tenant_moves_evidence_and_only_once() {
     let served = Served::start("");
-    let (agent, checker) = (Client::new(&served, ""), Client::checker(&served));
+    let agent = Client::new(&served, "");
+    let checker = Client::checker(&served);
     let receipt = agent.receipt();
     let own_word = agent.ok("outcome", &success(&receipt));
     assert_eq!(
@@ -42,8 +43,10 @@ fn only_a_checker_of_the_tenant_moves_evidence_and_only_once() {
 #[test]
 fn receipts_and_their_limit_survive_a_crash_and_garbage_collection() {
     let served = Served::start("[knowledge]\nopen_receipts_max = 2\ncontrol_share = 0.0\n");
-    let (checker, other) = (Client::checker(&served), Client::new(&served, ""));
-    let (of_other, reported) = (other.receipt(), checker.receipt());
+    let checker = Client::checker(&served);
+    let other = Client::new(&served, "");
+    let of_other = other.receipt();
+    let reported = checker.receipt();
     checker.ok(
         "outcome",
         &json!({ "receipt": reported, "score": 1, "cost": 0.25 }),
@@ -177,7 +180,8 @@ fn recall_learns_which_option_works_and_repeats_an_episode() {
 #[test]
 fn the_control_group_gets_the_first_option_and_no_pinned_lesson() {
     let served = Served::start("[knowledge]\ncontrol_share = 0.5\naudit_share = 0.0\n");
-    let (agent, place) = (Client::new(&served, ""), &served.place);
+    let agent = Client::new(&served, "");
+    let place = &served.place;
     let contribute = [
         "knowledge",
         "contribute",

@@ -98,7 +98,8 @@ fn the_official_clients_call_every_tool_over_both_transports() {
 fn the_conformance_suite_passes_without_fixtures() {
     let Some((scripts, node)) = node() else { return };
     let served = Served::start("");
-    let (suite, key) = (scripts.join("conformance.mjs"), &served.admin_key);
+    let suite = scripts.join("conformance.mjs");
+    let key = &served.admin_key;
     for (revision, scenarios) in SCENARIOS {
         let command = format!("'{}' '{}' {} {key}", node.display(), suite.display(), served.http);
         let output = shell(
@@ -165,10 +166,8 @@ impl Session {
     fn ask(&mut self, method: &str, params: &Value) -> Value {
         let request = json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": params });
         writeln!(self.0.stdin.as_mut().expect("a pipe"), "{request}").expect("it listens");
-        let (mut line, mut output) = (
-            String::new(),
-            BufReader::new(self.0.stdout.as_mut().expect("a pipe")),
-        );
+        let mut line = String::new();
+        let mut output = BufReader::new(self.0.stdout.as_mut().expect("a pipe"));
         output.read_line(&mut line).expect("it responds");
         serde_json::from_str::<Value>(&line).expect("JSON")["result"]["structuredContent"].take()
     }

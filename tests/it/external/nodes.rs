@@ -13,7 +13,8 @@ use crate::served::fleet::{FLEET, join, wait_for_state};
 fn a_fleet_forwards_to_the_issuer_or_asks_to_retry() {
     let [mut one, two] = [(); 2].map(|()| Served::start(FLEET));
     join(&one, &two);
-    let (at_one, at_two) = (Client::checker(&one), Client::checker(&two));
+    let at_one = Client::checker(&one);
+    let at_two = Client::checker(&two);
     let [first, second] = [(); 2].map(|()| at_one.receipt());
     let stranger = Client::new(&two, "--evidence test --tenant other");
     assert_eq!(stranger.refusal("outcome", &success(&first)), "404 AH0608");

@@ -8,7 +8,8 @@ use super::*;
 #[test]
 fn a_worker_at_one_node_runs_the_task_of_another_and_outlives_it() {
     let Some(database) = Postgres::start() else { return };
-    let (model, mut nodes) = (model(), Cluster::start(&database.url(), 0, ""));
+    let model = model();
+    let mut nodes = Cluster::start(&database.url(), 0, "");
     let config = model.config(Protocol::Openai, "");
     let owner = Worker::of(nodes.add(anthill_kit::cli::Workplace::default(), &config), "web");
     let job = owner.submit(NONE, NONE);

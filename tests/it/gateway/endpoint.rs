@@ -149,7 +149,8 @@ fn budgets_holds_and_failures_of_the_provider_have_their_status() {
         _ => call.says("Hello."),
     });
     let served = daemon(&model, "[serve.tenants.poor]\nbudget.day = { usd = 0.0025 }");
-    let (poor, client) = (Worker::of(&served, "poor"), Worker::of(&served, "web"));
+    let poor = Worker::of(&served, "poor");
+    let client = Worker::of(&served, "web");
     let small = chat(&json!({ "model": "fake/m", "max_tokens": 100, "stream": true }));
     let replies = [(); 3].map(|()| poor.post_with(CHAT, "", &small));
     assert_eq!(

@@ -11,8 +11,10 @@ fn a_task_waits_for_a_worker_of_its_version_without_holding_an_agent_slot() {
     let model = model();
     let served = daemon(&model, "agents_max = 1");
     let worker = Worker::of(&served, "web");
-    let (old, new) = (json!({ "version": "1" }), json!({ "version": "2" }));
-    let (first, second) = (worker.submit(&old, NONE), worker.submit(&new, NONE));
+    let old = json!({ "version": "1" });
+    let new = json!({ "version": "2" });
+    let first = worker.submit(&old, NONE);
+    let second = worker.submit(&new, NONE);
     let declared = worker.post(
         "/v1/worker/roles",
         &json!({ "name": "support", "version": "1", "description": "Edited." }),
@@ -124,7 +126,8 @@ fn a_hung_handler_meets_its_deadline_despite_heartbeats() {
 fn a_flood_of_messages_is_refused_and_harms_no_other_task() {
     let model = model();
     let served = daemon(&model, "");
-    let (flooder, neighbour) = (Worker::of(&served, "web"), Worker::of(&served, "shop"));
+    let flooder = Worker::of(&served, "web");
+    let neighbour = Worker::of(&served, "shop");
     flooder.submit(NONE, &json!({ "work": { "steps_per_task_max": 100 } }));
     let task = flooder.lease(NONE);
     let write = task.say(&step("refund", "a", "write"));
@@ -260,10 +263,8 @@ fn a_job_file_can_name_a_declared_role() {
     let worker = Worker::of(&served, "default");
     worker.post("/v1/worker/roles", &json!({ "name": "support" }));
     let job = "name = \"ticket\"\ngoal = \"Help.\"\nbundle = \"support\"\nmodel = \"fake/m\"\n";
-    let (away, address) = (
-        Workplace::default().with_variable("ANTHILL_KEY", &worker.key),
-        format!("--server=http://{}", served.http),
-    );
+    let away = Workplace::default().with_variable("ANTHILL_KEY", &worker.key);
+    let address = format!("--server=http://{}", served.http);
     for (place, flag) in [(&served.place, "--quiet"), (&away, address.as_str())] {
         place.write("jobs/ticket.toml", job);
         place.run(["plan", "jobs/ticket.toml", flag]).ok();

@@ -34,13 +34,16 @@ fn parallel_steps_replay_in_any_order_after_the_daemon_is_killed() {
         *calls,
         json!([{ "id": "call_1", "name": "look", "args": { "at": "ants" } }])
     );
-    let (read, write) = (step("look", "call_1", "read"), step("refund", "call_2", "write"));
-    let (reading, writing) = (task.say(&read), task.say(&write));
+    let read = step("look", "call_1", "read");
+    let write = step("refund", "call_2", "write");
+    let reading = task.say(&read);
+    let writing = task.say(&write);
     assert_eq!(
         (&reading["run"]["exclusive"], &writing["run"]["exclusive"]),
         (&json!(false), &json!(true))
     );
-    let (written, seen) = (task.done(&writing, "paid"), task.done(&reading, "an ant"));
+    let written = task.done(&writing, "paid");
+    let seen = task.done(&reading, "an ant");
     let before = json!([{ "asked": "Hi" }, { "called": { "calls": calls } }, { "returned": { "id": "call_1", "text": "an ant" } }]);
     let second = json!({ "ask": { "before": before, "tools": tools } });
     let last = task.say(&second);
@@ -50,13 +53,11 @@ fn parallel_steps_replay_in_any_order_after_the_daemon_is_killed() {
     );
 
     let served = served.after_kill();
-    let (old, task) = (
-        Task {
-            worker: worker.at(&served),
-            ..task
-        },
-        worker.at(&served).lease(NONE),
-    );
+    let old = Task {
+        worker: worker.at(&served),
+        ..task
+    };
+    let task = worker.at(&served).lease(NONE);
     assert_eq!(old.refused(&finish()), ended());
     let replayed = [&first, &read, &second, &write].map(|message| task.say(message));
     assert_eq!((replayed, model.calls().len()), ([reply, seen, last, written], 2));
@@ -158,7 +159,8 @@ fn a_step_runs_as_approved_and_is_in_doubt_after_a_crash() {
 
 #[test]
 fn rules_and_the_policys_default_apply_to_steps() {
-    let (model, place) = (model(), anthill_kit::cli::Workplace::default());
+    let model = model();
+    let place = anthill_kit::cli::Workplace::default();
     let rule = "[[rules]]\nname = \"no-peeking\"\ntools = [\"look\"]\nwhen = \"args.order == 7\"\ndecision = \"deny\"\n";
     place.write("policy.toml", format!("default = \"deny\"\n{rule}"));
     let config = format!(
@@ -190,7 +192,8 @@ fn an_unknown_read_runs_again_only_if_the_task_ended_over_it() {
     let served = daemon(&model, "");
     let worker = Worker::of(&served, "web");
     worker.submit(NONE, &json!({ "work": { "attempts_max": 5 } }));
-    let (task, look) = (worker.lease(NONE), step("look", "", "read"));
+    let task = worker.lease(NONE);
+    let look = step("look", "", "read");
     let lose = |task: &Task| {
         task.say(&json!({ "done": { "id": task.say(&look)["run"]["id"], "ok": false, "unknown": true } }))
     };

@@ -55,7 +55,8 @@ fn its_calls_are_steps_whether_it_speaks_json_or_text() {
         ("text", "Hello. Confined.", 1),
         ("json", "Hello. Confined. Hello.", 2),
     ] {
-        let (model, place) = (model(), Workplace::default());
+        let model = model();
+        let place = Workplace::default();
         model.configure(&place, Protocol::Openai, "");
         let run = format!(
             "{{program: [python3, programs/agent.py, '{}', {speaks}], speaks: {speaks}, may: {{network: [model-endpoint]}}}}",
@@ -84,7 +85,8 @@ print(urllib.request.urlopen(request).status)
     if !crate::bundles::programs::has_python() {
         return;
     }
-    let (model, place) = (model(), Workplace::default());
+    let model = model();
+    let place = Workplace::default();
     model.configure(&place, Protocol::Anthropic, "");
     run_agent(
         &place,

@@ -25,7 +25,8 @@ struct Daemon {
 impl Daemon {
     /// `more` follows the provider's table in the configuration.
     fn start(more: &str, answer: impl Fn(&Call) -> Response + Send + Sync + 'static) -> Self {
-        let (mock, place) = (ModelServer::start(answer), word_job());
+        let mock = ModelServer::start(answer);
+        let place = word_job();
         let file = place.write("key", "\u{feff}one\r\n");
         let place = place.with_variable("FAKE_KEY_FILE", &file.to_string_lossy());
         let more = format!("key_env = \"FAKE_KEY\"\n{more}\n[serve.bundles]\nword = \"word\"\n");

@@ -60,7 +60,8 @@ fn a_silent_stream_is_charged_for_each_try_within_the_budget() {
         });
         let rig = rig.with("anthill.toml", "idle_timeout = \"50ms\"\nretries_max = 2");
         failed(&rig.command(&["run", "job.toml", "--budget", budget]));
-        let (calls, job) = (rig.server.calls(), &rig.shown()["job"]);
+        let calls = rig.server.calls();
+        let job = &rig.shown()["job"];
         assert_eq!(calls.len(), tries, "{job}");
         assert_eq!(
             job["spent"]["tokens_out"],
@@ -103,7 +104,9 @@ fn a_monthly_spend_cap_is_not_retried() {
 
 /// Returns a stream with a tool call that ends for this reason. `OpenAI` marks a refusal in the content instead.
 fn call_ending_in(protocol: Protocol, reason: &str) -> String {
-    let (id, name, args) = (SEARCH.id, SEARCH.name, SEARCH.args);
+    let id = SEARCH.id;
+    let name = SEARCH.name;
+    let args = SEARCH.args;
     match protocol {
         Protocol::Anthropic => {
             let block = json!({ "type": "tool_use", "id": id, "name": name, "input": { "query": "tide" } });

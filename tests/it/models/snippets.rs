@@ -11,7 +11,8 @@ const BEARER: Option<(&str, &str)> = Some(("authorization", "Bearer KEY"));
 /// Returns the one block of this language in the guide that contains the marker. It has at most five lines.
 #[track_caller]
 pub(super) fn snippet(language: &str, marker: &str) -> String {
-    let (page, fence) = (read("docs/guides/models.md"), format!("```{language}\n"));
+    let page = read("docs/guides/models.md");
+    let fence = format!("```{language}\n");
     let blocks = page
         .split(&fence)
         .skip(1)
@@ -79,10 +80,8 @@ fn the_presets_need_only_a_key() {
 
 #[test]
 fn every_configured_provider_runs_a_tool_loop() {
-    let (chat, deployed) = (
-        "/v1/chat/completions",
-        "/openai/deployments/DEPLOYMENT/chat/completions?api-version=2024-10-21",
-    );
+    let deployed = "/openai/deployments/DEPLOYMENT/chat/completions?api-version=2024-10-21";
+    let chat = "/v1/chat/completions";
     for (marker, model, target, key) in [
         (
             "azure.com/openai/v1",

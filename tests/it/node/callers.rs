@@ -45,7 +45,8 @@ async fn jobs_of(colony: &Colony) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_submits_one_job_at_once_and_after_a_restart() {
-    let (colony, facts) = (colony().await, Arc::new(Facts::default()));
+    let colony = colony().await;
+    let facts = Arc::new(Facts::default());
     let first = service(&colony, &facts, 8);
     let place = (&colony, &first);
     let (one, other) = tokio::join!(
@@ -75,7 +76,8 @@ async fn a_key_submits_one_job_at_once_and_after_a_restart() {
 /// A request that was refused would else have used up its key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_of_which_no_job_has_come_binds_nothing_but_its_id() {
-    let (colony, facts) = (colony().await, Arc::new(Facts::default()));
+    let colony = colony().await;
+    let facts = Arc::new(Facts::default());
     let service = service(&colony, &facts, 8);
     let place = (&colony, &service);
     let late = colony.folder.path().join("late");
@@ -103,7 +105,8 @@ async fn a_key_of_which_no_job_has_come_binds_nothing_but_its_id() {
 /// A connection that breaks drops its request wherever that stands; a run that was half begun could never be ended.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_caller_that_goes_away_leaves_a_whole_job() {
-    let (colony, facts) = (colony().await, Arc::new(Facts::default()));
+    let colony = colony().await;
+    let facts = Arc::new(Facts::default());
     let service = service(&colony, &facts, 8);
     let control = service.control(&caller_of("web"));
     let submitting = control.submit(submission(&colony, json!({}), Some("k")));
@@ -165,7 +168,8 @@ async fn a_caller_that_goes_away_before_its_turn_is_forgotten() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_tenant_of_a_job_comes_from_its_caller() {
-    let (colony, facts) = (colony().await, Arc::default());
+    let colony = colony().await;
+    let facts = Arc::default();
     let service = service(&colony, &facts, 8);
     let job_id = submit((&colony, &service), "web", json!({"tenant": "shop"}), "k").await;
     let row = colony.store.job(job_id.expect("it is accepted")).await;
@@ -205,7 +209,8 @@ fn told<T>(answer: Result<T, UserError>, job_id: JobId) -> Option<(&'static str,
 async fn asked_for(
     (reads, control): (&dyn JobReads, &dyn JobControl),
     job_id: JobId,
-    (task_id, body): (TaskId, Digest),
+    task_id: TaskId,
+    body: Digest,
 ) -> Vec<Option<(&'static str, String)>> {
     let invalid = InvalidWork {
         task_id,
@@ -245,20 +250,19 @@ async fn the_jobs_of_another_tenant_are_answered_as_unknown_ones() {
     let place = (&colony, &service);
     let theirs = finished(place, "web", "How do ants find food?").await;
     let own = finished(place, "shop", "How do ants carry food?").await;
-    let (reads, control) = (
-        service.reads(&caller_of("shop")),
-        service.control(&caller_of("shop")),
-    );
+    let reads = service.reads(&caller_of("shop"));
+    let control = service.control(&caller_of("shop"));
     let caller = (&*reads, &*control);
     let steps = colony.store.steps(theirs).await.expect("steps are listed");
-    let (task_id, body) = (steps[0].task_id, steps[0].request);
+    let task_id = steps[0].task_id;
+    let body = steps[0].request;
 
-    let unknown = asked_for(caller, JobId::new(1, 99), (task_id, body)).await;
+    let unknown = asked_for(caller, JobId::new(1, 99), task_id, body).await;
     assert!(unknown.iter().all(|told| {
         told.as_ref()
             .is_some_and(|told| told.0 == codes::JOB_NOT_FOUND.id)
     }));
-    assert_eq!(asked_for(caller, theirs, (task_id, body)).await, unknown);
+    assert_eq!(asked_for(caller, theirs, task_id, body).await, unknown);
     let untouched = colony.store.job(theirs).await.expect("it can be read");
     assert_eq!(untouched.map(|row| row.status), Some(JobStatus::Succeeded));
 

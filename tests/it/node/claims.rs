@@ -25,10 +25,8 @@ use super::service::{service, service_in, submission};
 
 /// Starts the colony's node in a cluster in which these jobs are due, each after this many deaths without progress.
 async fn join(colony: &Colony, due: &[(JobId, u32)]) -> (Cluster, JobService) {
-    let (tables, clock) = (
-        Arc::new(MemoryCoordinator::default()),
-        Arc::new(SystemClock::new()),
-    );
+    let tables = Arc::new(MemoryCoordinator::default());
+    let clock = Arc::new(SystemClock::new());
     let node_id = colony.node.id();
     let cluster = Cluster::join(ClusterArguments {
         node_id,
@@ -58,7 +56,7 @@ async fn join(colony: &Colony, due: &[(JobId, u32)]) -> (Cluster, JobService) {
         };
         tables.assign(node_id, vec![row]).await.expect("it is stored");
     }
-    let service = service_in(cluster.clone(), clock, (colony, &Arc::default()), 8);
+    let service = service_in(cluster.clone(), clock, colony, &Arc::default(), 8);
     assert_eq!(service.open().await, Ok(0));
     cluster.poll_now();
     (cluster, service)
@@ -82,7 +80,8 @@ async fn reach(colony: &Colony, job_id: JobId, status: JobStatus) -> JobRow {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn suspects_run_one_at_a_time_and_a_node_starts_only_what_is_due() {
     let colony = colony_with(|_, _| Act::Hang).await;
-    let (first, mut jobs) = (service(&colony, &Arc::default(), 8), Vec::new());
+    let first = service(&colony, &Arc::default(), 8);
+    let mut jobs = Vec::new();
     for _ in 0..5 {
         let submitted = first
             .control(&Caller::owner())

@@ -132,7 +132,8 @@ async fn open_jobs_go_on_within_half_of_the_room_and_new_ones_are_accepted() {
     let open = left_open(&colony, OPEN).await;
     let service = service(&colony, &Arc::default(), ROOM);
     assert_eq!(service.open().await, Ok(OPEN));
-    let (reads, control) = (service.reads(&Caller::owner()), service.control(&Caller::owner()));
+    let reads = service.reads(&Caller::owner());
+    let control = service.control(&Caller::owner());
     colony.oracle.wait_asked(ROOM / 2).await;
     let everything = JobFilter {
         rows_max: 2 * OPEN,
@@ -173,7 +174,8 @@ async fn a_job_that_waits_for_its_turn_is_watched_resumed_and_cancelled() {
     let open = left_open(&colony, 4).await;
     let service = service(&colony, &Arc::default(), 3);
     assert_eq!(service.open().await, Ok(4));
-    let (reads, control) = (service.reads(&Caller::owner()), service.control(&Caller::owner()));
+    let reads = service.reads(&Caller::owner());
+    let control = service.control(&Caller::owner());
     colony.oracle.wait_asked(1).await;
     let watched = reads.watch(open[3], 1).await.expect("it can be watched");
 
@@ -225,7 +227,8 @@ async fn a_job_with_which_each_daemon_dies_is_left_to_a_person() {
     // With the first the job gets on, for its documents are listed. The last one lives without it for some seconds.
     const DEATHS: usize = 5;
     let mut colony = colony_with(|_, _| Act::Hang).await;
-    let (job_id, facts) = (left_open(&colony, 1).await[0], Arc::new(Facts::default()));
+    let job_id = left_open(&colony, 1).await[0];
+    let facts = Arc::new(Facts::default());
     let damaged = ControlRow {
         name: "open".to_owned(),
         version: 0,
@@ -289,7 +292,8 @@ async fn a_starting_daemon_finds_all_of_many_open_jobs() {
     };
     // The tables are made in the background; a daemon finds them made.
     assert_eq!(colony.store.jobs(newest).await.map(|jobs| jobs.len()), Ok(1));
-    let (service, clock) = (service(&colony, &Arc::default(), 2), SystemClock::new());
+    let service = service(&colony, &Arc::default(), 2);
+    let clock = SystemClock::new();
     assert_eq!(service.open().await, Ok(open));
     check_speed("finding the open jobs", clock.mono(), Duration::from_secs(2));
     patiently(service.drain(Duration::ZERO)).await;

@@ -106,7 +106,8 @@ async fn rows(store: &MemoryKnowledge) -> BTreeMap<Vec<u8>, Option<Vec<u8>>> {
 async fn wait_equal(one: &Colony, other: &Colony) -> usize {
     patiently(async {
         loop {
-            let (ours, theirs) = (rows(&one.learned).await, rows(&other.learned).await);
+            let ours = rows(&one.learned).await;
+            let theirs = rows(&other.learned).await;
             if ours == theirs {
                 return ours.len();
             }
@@ -119,7 +120,8 @@ async fn wait_equal(one: &Colony, other: &Colony) -> usize {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_nodes_end_with_the_same_bytes_through_restarts() {
     let wire = Arc::new(Wire::default());
-    let (one, other) = (node(&wire, 1).await, node(&wire, 2).await);
+    let one = node(&wire, 1).await;
+    let other = node(&wire, 2).await;
     let advice = "Quote the sentences that follow a heading of the page";
     says(&one, advice, Visibility::Tenant).await;
     one.run(json!({})).await;

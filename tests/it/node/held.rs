@@ -78,9 +78,12 @@ fn standing(holds: &Holds) -> Vec<Hold> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_holds_back_the_work_of_its_tenant_alone() {
-    let (colony, facts) = (colony().await, Arc::new(Facts::default()));
+    let colony = colony().await;
+    let facts = Arc::new(Facts::default());
     let (service, holds) = opened(&colony, Arc::clone(&facts) as _).await;
-    let (owner, web, shop) = (Caller::owner(), operator_of("web"), operator_of("shop"));
+    let owner = Caller::owner();
+    let web = operator_of("web");
+    let shop = operator_of("shop");
     let all = hold(&service, &web, "all").await.expect("it may");
     assert_eq!(all.tenant, web.tenant, "all means all of its own");
     assert_eq!(hold(&service, &web, "all").await, Ok(all), "it stands as it is");
@@ -116,7 +119,8 @@ async fn an_operator_holds_back_the_work_of_its_tenant_alone() {
 async fn a_tenant_has_room_for_some_holds_and_short_reasons() {
     let colony = colony().await;
     let (service, _) = opened(&colony, Arc::new(Facts::default())).await;
-    let (web, shop) = (operator_of("web"), operator_of("shop"));
+    let web = operator_of("web");
+    let shop = operator_of("shop");
     for number in 0..HoldService::HOLDS_MAX {
         let held = hold(&service, &web, &format!("role:r{number}")).await;
         held.expect("there is room");
@@ -140,7 +144,8 @@ async fn a_tenant_has_room_for_some_holds_and_short_reasons() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hold_stands_also_where_its_record_is_damaged() {
-    let (colony, facts) = (colony().await, Arc::new(Facts::default()));
+    let colony = colony().await;
+    let facts = Arc::new(Facts::default());
     for name in ["/provider:openai", "web/all", "what?"] {
         let row = ControlRow {
             name: name.to_owned(),
@@ -162,7 +167,8 @@ async fn a_hold_stands_also_where_its_record_is_damaged() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn holds_on_jobs_that_are_gone_make_room_for_others() {
     let colony = colony().await;
-    let (facts, owner) = (Arc::new(Facts::default()), Caller::owner());
+    let facts = Arc::new(Facts::default());
+    let owner = Caller::owner();
     let (service, _) = opened(&colony, Arc::clone(&facts) as _).await;
     for number in 1..HoldService::HOLDS_MAX {
         let row = ControlRow {
@@ -182,7 +188,8 @@ async fn holds_on_jobs_that_are_gone_make_room_for_others() {
 async fn degrade(
     service: &HoldService,
     caller: &Caller,
-    (scope, level): (&str, Level),
+    scope: &str,
+    level: Level,
 ) -> Result<Degradation, &'static Code> {
     let request = DegradeRequest {
         scope: scope.parse().expect("it is a scope"),
@@ -204,11 +211,14 @@ async fn levels(service: &HoldService, caller: &Caller) -> Vec<Level> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_slows_down_the_work_of_its_tenant_alone() {
-    let (colony, facts) = (colony().await, Arc::new(Facts::default()));
+    let colony = colony().await;
+    let facts = Arc::new(Facts::default());
     let (service, _) = opened(&colony, Arc::clone(&facts) as _).await;
-    let (owner, web, shop) = (Caller::owner(), operator_of("web"), operator_of("shop"));
+    let owner = Caller::owner();
+    let web = operator_of("web");
+    let shop = operator_of("shop");
     for scope in ["role:reader", "tenant:shop", "tenant:nowhere"] {
-        let refused = degrade(&service, &web, (scope, Level::FewerAgents)).await;
+        let refused = degrade(&service, &web, scope, Level::FewerAgents).await;
         assert_eq!(refused, Err(&codes::REQUEST_INVALID), "{scope}");
     }
     for (caller, scope, level) in [
@@ -217,7 +227,7 @@ async fn an_operator_slows_down_the_work_of_its_tenant_alone() {
         (&owner, "all", Level::FewerAgents),
         (&owner, "tenant:web", Level::SmallModels),
     ] {
-        let degraded = degrade(&service, caller, (scope, level)).await;
+        let degraded = degrade(&service, caller, scope, level).await;
         assert_eq!(degraded.map(|known| known.tenant), Ok(caller.tenant.clone()));
     }
     let all = [Level::FewerAgents, Level::SmallModels, Level::ShortPrompts];
@@ -225,7 +235,7 @@ async fn an_operator_slows_down_the_work_of_its_tenant_alone() {
     assert_eq!(levels(&service, &shop).await, [Level::FewerAgents]);
     let (next, _) = opened(&colony, Arc::clone(&facts) as _).await;
     assert_eq!(levels(&next, &owner).await, all, "the next daemon knows them");
-    let usual = degrade(&next, &web, ("all", Level::Usual)).await;
+    let usual = degrade(&next, &web, "all", Level::Usual).await;
     usual.expect("it takes its own level back");
     assert_eq!(levels(&next, &web).await, all[..2]);
     assert_eq!(facts.rows().len(), 2);
@@ -234,7 +244,8 @@ async fn an_operator_slows_down_the_work_of_its_tenant_alone() {
 /// No operator could set a level any more where the record of the one before was damaged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_level_is_replaced_and_taken_back() {
-    let (colony, facts) = (colony().await, Arc::new(Facts::default()));
+    let colony = colony().await;
+    let facts = Arc::new(Facts::default());
     for (name, version) in [("/all", 0), ("/all", 1), ("/tenant:web", 0), ("/tenant:web", 1)] {
         let row = ControlRow {
             name: name.to_owned(),
@@ -246,7 +257,7 @@ async fn a_damaged_level_is_replaced_and_taken_back() {
     let (service, _) = opened(&colony, Arc::clone(&facts) as _).await;
     let owner = Caller::owner();
     for (scope, level) in [("all", Level::FewerAgents), ("tenant:web", Level::Usual)] {
-        let degraded = degrade(&service, &owner, (scope, level)).await;
+        let degraded = degrade(&service, &owner, scope, level).await;
         assert_eq!(degraded.map(|known| known.level), Ok(level), "{scope}");
     }
     let (next, _) = opened(&colony, Arc::clone(&facts) as _).await;
@@ -274,11 +285,11 @@ async fn levels_have_a_bound_and_count_only_when_they_are_written() {
     let owner = Caller::owner();
     for number in 0..=HoldService::HOLDS_MAX {
         let scope = format!("tenant:t{number}");
-        let degraded = degrade(&service, &owner, (&scope, Level::FewerAgents)).await;
+        let degraded = degrade(&service, &owner, &scope, Level::FewerAgents).await;
         assert_eq!(degraded.is_ok(), number < HoldService::HOLDS_MAX, "{number}");
     }
     let (service, _) = opened(&colony, Arc::new(Full)).await;
-    let refused = degrade(&service, &owner, ("all", Level::FewerAgents)).await;
+    let refused = degrade(&service, &owner, "all", Level::FewerAgents).await;
     assert_eq!(refused, Err(&codes::DISK_FULL));
     assert!(levels(&service, &owner).await.is_empty());
 }

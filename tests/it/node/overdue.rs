@@ -81,7 +81,8 @@ async fn what_a_finished_job_had_to_teach_is_told_by_the_next_node() {
     let events = colony.events(job_id).await;
     assert!(count(&events, "signal_exposed") > 0);
     assert_eq!(count(&events, "signal_credited"), 0, "nothing was taken in");
-    let (open, before) = (open_receipts(&colony).await, facts(&colony).await);
+    let open = open_receipts(&colony).await;
+    let before = facts(&colony).await;
     assert!(open > 0);
 
     let colony = colony.again(|_, _| Act::Extract).await;

@@ -33,14 +33,13 @@ impl Clock for Hours {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_job_that_was_held_by_a_budget_goes_on_with_the_next_period() {
-    let (colony, clock) = (colony().await, Arc::new(Hours::default()));
-    let service = service_by(Arc::clone(&clock) as _, (&colony, &Arc::default()), 8);
+    let colony = colony().await;
+    let clock = Arc::new(Hours::default());
+    let service = service_by(Arc::clone(&clock) as _, &colony, &Arc::default(), 8);
     assert_eq!(service.open().await, Ok(0));
 
-    let (job_id, spec) = (
-        JobId::new(1, 1),
-        colony.spec(json!({"knowledge": {"use": false}})),
-    );
+    let job_id = JobId::new(1, 1);
+    let spec = colony.spec(json!({"knowledge": {"use": false}}));
     let submitter = Some("key ci".to_owned());
     let opened = JobEvent::JobSubmitted {
         spec: Arc::new(JobSpec { submitter, ..spec }),

@@ -82,7 +82,8 @@ impl Whole {
     async fn died_after(&self, frames: usize) -> Colony {
         let colony = colony_with(with_detours).await;
         let docs = |colony: &Colony| colony.folder.path().join("docs").display().to_string();
-        let (here, there) = (docs(&self.colony), docs(&colony));
+        let here = docs(&self.colony);
+        let there = docs(&colony);
         let lease = colony.store.take_lease(self.job_id, NodeId::new(1, 1)).await;
         let epoch = lease.expect("no other node wants it").epoch;
         for frame in &self.frames[..frames] {

@@ -215,7 +215,7 @@ async fn colony_of(
     }
     let store = Arc::new(open(folder.path()));
     let learned = Arc::new(MemoryKnowledge::default());
-    Colony::over(folder, (store, number), (Arc::clone(&learned), learned), decide).await
+    Colony::over(folder, store, number, Arc::clone(&learned), learned, decide).await
 }
 
 fn open(folder: &Path) -> SqliteStore {
@@ -243,8 +243,10 @@ pub(super) async fn patiently<T>(future: impl Future<Output = T>) -> T {
 impl Colony {
     async fn over(
         folder: TempDir,
-        (store, number): (Arc<dyn Store>, u64),
-        (learned, knowledge): (Arc<MemoryKnowledge>, Arc<dyn KnowledgeStore>),
+        store: Arc<dyn Store>,
+        number: u64,
+        learned: Arc<MemoryKnowledge>,
+        knowledge: Arc<dyn KnowledgeStore>,
         decide: impl Fn(usize, &ModelRequest) -> Act + Send + Sync + 'static,
     ) -> Self {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
@@ -261,7 +263,8 @@ impl Colony {
             decide: Box::new(decide),
             asked: Mutex::default(),
         });
-        let (first, drawn) = (u128::from(number) << 64, AtomicUsize::new(1));
+        let first = u128::from(number) << 64;
+        let drawn = AtomicUsize::new(1);
         let node = Node::start(NodeArguments {
             policy: Arc::new(anthill_contracts::ports::policy::NoRules),
             archive: None,
@@ -304,8 +307,10 @@ impl Colony {
         let knowledge = Arc::clone(&self.learned);
         Self::over(
             self.folder,
-            (self.store, self.number),
-            (self.learned, knowledge),
+            self.store,
+            self.number,
+            self.learned,
+            knowledge,
             decide,
         )
         .await
@@ -320,8 +325,10 @@ impl Colony {
         let knowledge = wrap(Arc::clone(&self.learned));
         Self::over(
             self.folder,
-            (self.store, self.number),
-            (self.learned, knowledge),
+            self.store,
+            self.number,
+            self.learned,
+            knowledge,
             |_, _| Act::Extract,
         )
         .await
@@ -334,8 +341,10 @@ impl Colony {
         let knowledge = Arc::clone(&self.learned);
         Self::over(
             self.folder,
-            (store, self.number),
-            (self.learned, knowledge),
+            store,
+            self.number,
+            self.learned,
+            knowledge,
             |_, _| Act::Extract,
         )
         .await

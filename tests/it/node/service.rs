@@ -101,24 +101,26 @@ impl Admission for Admits {
 
 /// What a daemon over this colony offers.
 pub(super) fn service(colony: &Colony, facts: &Arc<Facts>, jobs_max: usize) -> JobService {
-    service_by(Arc::new(SystemClock::new()), (colony, facts), jobs_max)
+    service_by(Arc::new(SystemClock::new()), colony, facts, jobs_max)
 }
 
 /// The same by this clock.
 pub(super) fn service_by(
     clock: Arc<dyn Clock>,
-    (colony, facts): (&Colony, &Arc<Facts>),
+    colony: &Colony,
+    facts: &Arc<Facts>,
     jobs_max: usize,
 ) -> JobService {
     let cluster = Cluster::alone(colony.node.id(), Arc::clone(&clock));
-    service_in(cluster, clock, (colony, facts), jobs_max)
+    service_in(cluster, clock, colony, facts, jobs_max)
 }
 
 /// The same as a node of this cluster.
 pub(super) fn service_in(
     cluster: Cluster,
     clock: Arc<dyn Clock>,
-    (colony, facts): (&Colony, &Arc<Facts>),
+    colony: &Colony,
+    facts: &Arc<Facts>,
     jobs_max: usize,
 ) -> JobService {
     JobService::new(JobServiceArguments {

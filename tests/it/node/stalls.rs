@@ -28,7 +28,8 @@ async fn an_agent_that_goes_round_in_circles_begins_anew_and_is_told_why() {
     steps(&events);
     assert_eq!(count(&events, "task_retried"), 2, "three attempts in all");
     let asked = colony.oracle.asked();
-    let (told, begun) = (&asked[REQUESTS - 1], &asked[REQUESTS]);
+    let told = &asked[REQUESTS - 1];
+    let begun = &asked[REQUESTS];
     assert!(
         told.contains("make no more tool calls") && told.contains(r#""tool_choice":"none""#),
         "{told}"

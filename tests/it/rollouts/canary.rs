@@ -282,7 +282,8 @@ fn a_tenant_that_may_not_use_both_versions_cannot_come_first() {
 #[test]
 fn a_rollback_by_hand_quarantines_the_lessons_that_only_its_version_shipped() {
     let notes = Notes::start("");
-    let (place, mut prior) = (&notes.served.place, String::new());
+    let place = &notes.served.place;
+    let mut prior = String::new();
     for text in ["Count the words.", "Trust the mole."] {
         prior = format!(
             "{prior}{}\n",

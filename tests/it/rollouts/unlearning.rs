@@ -227,7 +227,8 @@ fn the_failures_of_all_nodes_add_up_to_a_rollback_on_every_node() {
         .run(["bundle", "rollout", "start", "dig", "dig-next", "--steps", "50"])
         .ok();
     let knows = |node: &Served| node.metric("anthill_daemon_active_rollouts") == Some(0.0);
-    let (clock, mut nodes) = (SystemClock::new(), cluster.iter().cycle());
+    let clock = SystemClock::new();
+    let mut nodes = cluster.iter().cycle();
     let mut run = || {
         let each = json!({ "id": "each", "kind": "map", "role": "digger", "items": [format!("Hole {}.", fastrand::u64(..))] });
         let job = json!({ "name": "dig", "goal": "Dig.", "bundle": "dig", "shape": "plan", "work": { "attempts_max": 1 },
@@ -239,7 +240,8 @@ fn the_failures_of_all_nodes_add_up_to_a_rollback_on_every_node() {
         let status = node.place.run(["bundle", "rollout", "status", "dig", "--json"]);
         status.json()["rollout"].take()
     };
-    let (mut jobs, mut failures) = (0, 0);
+    let mut jobs = 0;
+    let mut failures = 0;
     let submitted = wait_for("the rollback", || {
         let submitted = clock.mono();
         failures += u64::from(run()["status"] != "succeeded");

@@ -80,7 +80,7 @@ fn each_change_is_on_record_with_its_caller() {
         let address = nodes.json()["rows"][0]["address"].as_str()?.to_owned();
         (!address.is_empty()).then_some(address)
     });
-    enter(&served, &links, (&workplace(), "two"), &[]);
+    enter(&served, &links, &workplace(), "two", &[]);
     served.place.run(["node", "revoke", "two"]).ok();
 
     let all = served

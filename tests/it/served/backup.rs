@@ -76,7 +76,8 @@ fn a_restore_reports_what_it_rolls_back_and_does_so_only_when_told() {
     let lost = listed(place).remove(0);
 
     let rollback = run(place, "restore saved --dry-run --json").json()["rollback"].take();
-    let (control, journal) = (&rollback["control"], &rollback["journal"]);
+    let control = &rollback["control"];
+    let journal = &rollback["journal"];
     assert_eq!(column(&control["keys_valid_again"], "name"), json!(["leaked"]));
     assert_eq!(column(&control["keys_lost"], "name"), json!(["recent"]));
     assert_eq!(control["holds"]["lost"], json!(["tenant:web"]));
@@ -199,7 +200,8 @@ fn the_manual_works_and_both_commands_stay_local() {
 #[test]
 fn every_backup_under_load_restores_and_verifies() {
     let served = Served::start("[serve.keep]\njobs = \"1ms\"\nuploads = \"1s\"\n");
-    let (place, url) = (&served.place, format!("http://{}", served.http));
+    let place = &served.place;
+    let url = format!("http://{}", served.http);
     let client = workplace().with_variable("ANTHILL_KEY", &served.admin_key);
     documents(&client);
     client.write("notes/bundle.toml", "name = \"notes\"\n");

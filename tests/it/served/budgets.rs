@@ -63,7 +63,7 @@ pub(super) fn daemon_in(place: Workplace, config: &str) -> Served {
 }
 
 /// Hands in a job that asks for a word like no other one, so that none takes over the work of another.
-pub(crate) fn submit(served: &Served, key: &str, (word, model): (&str, &str)) -> Reply {
+pub(crate) fn submit(served: &Served, key: &str, word: &str, model: &str) -> Reply {
     let job = json!({
         "name": "word",
         "goal": format!("Say a {word} word."),
@@ -77,7 +77,7 @@ pub(crate) fn submit(served: &Served, key: &str, (word, model): (&str, &str)) ->
 /// Hands in jobs, and answers with all of the tenant's when none is under way any more.
 fn done(served: &Served, key: &str, words: &[&str]) -> Vec<Value> {
     for word in words {
-        let reply = submit(served, key, (word, MODEL));
+        let reply = submit(served, key, word, MODEL);
         assert_eq!(reply.status, 200, "{}", reply.text());
     }
     wait_for("the end of every job", || {
@@ -104,7 +104,7 @@ fn count(served: &Served, job_id: &str, kind: &str) -> u64 {
 
 /// The id of a job that asks its model for a slow word.
 fn slow(served: &Served, key: &str) -> String {
-    let reply = submit(served, key, ("slow", MODEL));
+    let reply = submit(served, key, "slow", MODEL);
     assert_eq!(reply.status, 200, "{}", reply.text());
     reply.json()["job_id"].as_str().expect("an id").to_owned()
 }
@@ -182,7 +182,8 @@ fn only_calls_that_have_gone_out_are_paid_for() {
     assert_eq!(spent_today(&served, "farm"), 200_000);
 
     let is_first = wait_for("the next call", || {
-        let (asked, lost) = (calls(&served, "step_asked"), calls(&served, "step_lost"));
+        let asked = calls(&served, "step_asked");
+        let lost = calls(&served, "step_lost");
         let [is_first, is_second] = [0, 1].map(|job| asked[job] > lost[job]);
         (asked.iter().sum::<u64>() == 2 && is_first != is_second).then_some(is_first)
     });
@@ -218,8 +219,8 @@ fn what_removed_jobs_have_spent_stays_spent() {
 fn a_tenant_has_as_many_jobs_and_such_models_as_it_may() {
     let served = daemon(CONFIG);
     let [slow, shop] = ["slow", "shop"].map(|tenant| served.key(tenant, "developer", tenant));
-    assert_eq!(submit(&served, &slow, ("slow", MODEL)).status, 200);
-    let refused = submit(&served, &slow, ("second", MODEL));
+    assert_eq!(submit(&served, &slow, "slow", MODEL).status, 200);
+    let refused = submit(&served, &slow, "second", MODEL);
     assert_eq!((refused.status, &refused.json()["code"]), (429, &json!("AH0711")));
     let waits = refused.headers.iter().any(|(name, _)| name == "retry-after");
     assert!(waits, "{:?}", refused.headers);
@@ -231,7 +232,7 @@ fn a_tenant_has_as_many_jobs_and_such_models_as_it_may() {
     let other = done(&served, &shop, &["short", "long"]);
     assert!(other.iter().all(|job| job["status"] == "succeeded"), "{other:?}");
 
-    let refused = submit(&served, &shop, ("dear", "openai/gpt"));
+    let refused = submit(&served, &shop, "dear", "openai/gpt");
     assert_eq!((refused.status, &refused.json()["code"]), (400, &json!("AH0301")));
     assert!(
         refused.text().contains("`shop` may use: scripted/*"),
@@ -257,7 +258,7 @@ fn jobs_under_way_go_by_the_models_and_prices_of_a_reload() {
         })
     };
     served.place.run(["pause", "tenant:shop"]).ok();
-    assert_eq!(submit(&served, &key, ("late", MODEL)).status, 200);
+    assert_eq!(submit(&served, &key, "late", MODEL).status, 200);
     reload("[\"scripted/*\"]", "[\"builtin/*\"]");
     served.place.run(["resume", "tenant:shop"]).ok();
     let held = job_when("the job to be held", &|job| {

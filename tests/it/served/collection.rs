@@ -45,7 +45,8 @@ fn old_jobs_go_and_what_a_person_keeps_stays() {
     served.place.run(["run", "job.toml", "--quiet"]).ok();
     let job_id = JobId::new(1, 1);
     let served = served.again_after(|place| add_old_job(place, job_id));
-    let (place, old) = (&served.place, job_id.to_string());
+    let place = &served.place;
+    let old = job_id.to_string();
     let gc = |more: &[&str]| place.run(["gc", "--json"].iter().chain(more)).json();
 
     let shop = served.key("shop", "operator", "shop");
@@ -239,7 +240,8 @@ fn receipts_go_with_their_jobs_by_the_limits_of_their_tenant() {
     ] {
         place.write("anthill.toml", place.read("anthill.toml") + limit);
         place.run(["reload"]).ok();
-        let (before, expected) = (receipts(), place.run(["gc", "--json", "--dry-run"]).json());
+        let before = receipts();
+        let expected = place.run(["gc", "--json", "--dry-run"]).json();
         assert_eq!((&expected["jobs"], receipts()), (&json!(1), before), "{expected}");
         assert_eq!(
             place.run(["gc", "--json"]).json()["receipts"],
@@ -289,7 +291,8 @@ fn age_receipts(place: &Workplace) -> u64 {
             let forgotten: Vec<_> = issued.iter().map(|row| row.receipt_id).collect();
             let count = forgotten.len() as u64;
             for row in &mut issued {
-                (row.at, row.conclusion) = (Timestamp(1), None);
+                row.at = Timestamp(1);
+                row.conclusion = None;
             }
             let empty = KnowledgeBatch::default;
             for batch in [

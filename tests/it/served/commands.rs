@@ -51,11 +51,11 @@ pub(super) fn listed(place: &Workplace) -> Vec<Value> {
 
 /// Begins the job on the scripted model, and waits until a reader works.
 pub(super) fn begun(place: &Workplace, more: &[&str]) -> Running {
-    begun_on("scripted/script.toml", (place, more))
+    begun_on("scripted/script.toml", place, more)
 }
 
 /// The same on another model, which answers no reader before this returns.
-fn begun_on(model: &str, (place, more): (&Workplace, &[&str])) -> Running {
+fn begun_on(model: &str, place: &Workplace, more: &[&str]) -> Running {
     let run = ["run", "job.toml", "--model", model];
     let running = place.launch(run.iter().chain(more));
     wait_for("a reader", || {
@@ -187,7 +187,7 @@ fn a_job_of_a_daemon_goes_on_without_its_watcher() {
     let served = Served::start(&model.config(Protocol::Openai, ""));
     let place = &served.place;
     documents(place);
-    let running = begun_on("fake/m", (place, &[]));
+    let running = begun_on("fake/m", place, &[]);
     running.interrupt();
     let left = running.end();
     left_alone.store(true, Ordering::SeqCst);

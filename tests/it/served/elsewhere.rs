@@ -93,7 +93,8 @@ fn a_bundle_of_the_daemon_is_shown_by_its_name_and_to_its_tenant_alone() {
 
 #[test]
 fn admins_of_all_tenants_let_nodes_in_and_revoke_them_from_elsewhere() {
-    let (one, two) = (Served::start(FLEET), Served::start(FLEET));
+    let one = Served::start(FLEET);
+    let two = Served::start(FLEET);
     let admin = client(&one, &one.admin_key);
     let address = begin(&one);
     let token = admin.run(["node", "join-token", "--tenant", "web"]).ok();

@@ -123,7 +123,8 @@ fn each_node_names_the_commit_of_its_program() {
 pub(crate) fn enter(
     keeper: &Served,
     address: &str,
-    (place, name): (&Workplace, &str),
+    place: &Workplace,
+    name: &str,
     tenants: &[&str],
 ) -> String {
     let make = ["node", "join-token"];
@@ -152,7 +153,7 @@ pub(super) fn begin(one: &Served) -> String {
 /// The same as [`join`], with flags that say for whom the second one may work.
 fn join_for(one: &Served, two: &Served, tenants: &[&str]) -> [String; 2] {
     let address = begin(one);
-    let token = enter(one, &address, (&two.place, "two"), tenants);
+    let token = enter(one, &address, &two.place, "two", tenants);
     wait_for_state(one, "two", "up");
     wait_for_state(two, "one", "up");
     [address, token]
@@ -193,7 +194,8 @@ fn run_job(place: &Workplace) {
 
 #[test]
 fn what_one_daemon_learns_the_other_one_knows() {
-    let (one, two) = (Served::start(FLEET), Served::start(FLEET));
+    let one = Served::start(FLEET);
+    let two = Served::start(FLEET);
     join(&one, &two);
     teach(&one, "Ask the porter for his key.", "private");
     run_job(&one.place);
@@ -229,7 +231,8 @@ fn what_one_daemon_learns_the_other_one_knows() {
 /// and used a lesson that all others had taken back.
 #[test]
 fn a_node_that_joins_late_believes_what_revoked_nodes_and_lost_keys_have_signed() {
-    let (one, two) = (Served::start(FLEET), Served::start(FLEET));
+    let one = Served::start(FLEET);
+    let two = Served::start(FLEET);
     let [address, _] = join(&one, &two);
     teach(&one, "Count the windows from outside.", "tenant");
     let told = wait_for("the lesson", || signal(&two, "windows"));
@@ -240,7 +243,7 @@ fn a_node_that_joins_late_believes_what_revoked_nodes_and_lost_keys_have_signed(
 
     let two = two.again_after(|place| {
         fs::remove_dir_all(place.path(".anthill/fleet")).expect("it is there");
-        enter(&one, &address, (place, "two"), &["--node", "two"]);
+        enter(&one, &address, place, "two", &["--node", "two"]);
     });
     teach(&two, "Ask the porter for his key.", "tenant");
     wait_for("what the new key has signed", || signal(&one, "porter"));
@@ -248,7 +251,7 @@ fn a_node_that_joins_late_believes_what_revoked_nodes_and_lost_keys_have_signed(
     wait_for_state(&one, "two", "revoked");
 
     let three = Served::start(FLEET);
-    enter(&one, &address, (&three.place, "three"), &[]);
+    enter(&one, &address, &three.place, "three", &[]);
     wait_for_same_knowledge(&one, &three);
     let state = signal(&three, "windows").map(|row| row["state"].clone());
     assert_eq!(state, Some(json!("quarantined")));
@@ -285,7 +288,8 @@ fn daemons_of_two_versions_exchange_in_both_directions() {
 /// A node had only to say that it works for a tenant, and was given everything of it.
 #[test]
 fn a_node_shares_what_is_known_for_those_tenants_alone_that_its_certificate_names() {
-    let (one, two) = (Served::start(FLEET), Served::start(FLEET));
+    let one = Served::start(FLEET);
+    let two = Served::start(FLEET);
     join_for(&one, &two, &["--tenant", "web"]);
     let listed = node(&one, "two").expect("it is up");
     assert_eq!(listed["tenants"], json!(["web"]));
@@ -334,9 +338,11 @@ fn gain_by_another_node(
     let pairs = endurance(PAIRS);
     let mut sums = [0.0; 3];
     for pair in 1..=pairs {
-        let (one, two) = (Served::start(FLEET), Served::start(FLEET));
+        let one = Served::start(FLEET);
+        let two = Served::start(FLEET);
         join(&one, &two);
-        let (alone, untaught) = (workplace(), workplace());
+        let alone = workplace();
+        let untaught = workplace();
         for place in [&one.place, &alone] {
             generate(place, 2 * pair, "first");
             work(place, "first", "");
@@ -368,7 +374,7 @@ fn gain_by_another_node(
 
 #[test]
 fn what_one_node_has_read_helps_the_other_one_to_read() {
-    let read = |place: &Workplace, folder: &str, more: &str| invoices::share(place, (folder, folder), more);
+    let read = |place: &Workplace, folder: &str, more: &str| invoices::share(place, folder, folder, more);
     let gain = gain_by_another_node("read", invoices::generate, read);
     assert!(gain > 0.25, "{gain}");
 }
@@ -379,7 +385,7 @@ fn what_one_node_has_read_helps_the_other_one_to_read() {
 fn what_one_node_has_mended_helps_the_other_one_to_mend() {
     let mend = |place: &Workplace, folder: &str, more: &str| {
         let example = repair::example();
-        repair::mend(place, (&example, folder), more).1
+        repair::mend(place, &example, folder, more).1
     };
     let gain = gain_by_another_node("mended at once", repair::generate, mend);
     assert!(gain > 0.15, "{gain}");
@@ -422,13 +428,15 @@ fn a_tool_that_gives_one_node_no_answer_is_left_alone_by_the_other_one_until_it_
     // Nothing listens behind it, so every connection breaks that has no answer planned.
     let server = FaultProxy::start(([127, 0, 0, 1], 9).into()).expect("a free port");
     let config = format!("{FLEET}[knowledge]\nguards = \"block\"\n");
-    let (one, two) = (Served::start(&config), Served::start(&config));
+    let one = Served::start(&config);
+    let two = Served::start(&config);
     join(&one, &two);
     let clock = SystemClock::new();
     assert_eq!(ask(&one.place, &server, 3), "0 answered, 0 stopped\n");
     wait_for("the outage", || signal(&two, "\"outage\""));
 
-    let (calls, before) = (extent(CALLS.0, CALLS.1), server.seen().len());
+    let calls = extent(CALLS.0, CALLS.1);
+    let before = server.seen().len();
     let told = ask(&two.place, &server, calls);
     // After 5, 15 and 35 seconds, and so on, one is let through to see whether the tool answers again.
     let let_through = server.seen().len() - before;
@@ -459,7 +467,7 @@ fn a_node_hears_from_another_one_that_a_provider_is_out_of_order() {
     let [one, two] = [(); 2].map(|()| daemon_in(workplace().with_variable("KEY", "sk-0123456789"), &config));
     join(&one, &two);
     let ask = |served: &Served| {
-        assert_eq!(submit(served, &served.admin_key, ("new", "fake/m")).status, 200);
+        assert_eq!(submit(served, &served.admin_key, "new", "fake/m").status, 200);
         wait_for("the outage", || {
             let why = served.place.run(["job", "why", "word"]).stdout();
             why.contains("has been unavailable since").then_some(())
@@ -513,12 +521,14 @@ fn planted(served: &Served) -> usize {
 #[test]
 fn what_came_from_one_source_is_revoked_on_every_node() {
     let (signals, nodes) = extent(REVOKED[0], REVOKED[1]);
-    let (one, two) = (Served::start(FLEET), Served::start(FLEET));
+    let one = Served::start(FLEET);
+    let two = Served::start(FLEET);
     let [address, _] = join(&one, &two);
     let mut fleet = vec![one, two];
     for number in fleet.len()..nodes {
-        let (served, name) = (Served::start(FLEET), format!("node-{number}"));
-        enter(&fleet[0], &address, (&served.place, &name), &[]);
+        let served = Served::start(FLEET);
+        let name = format!("node-{number}");
+        enter(&fleet[0], &address, &served.place, &name, &[]);
         wait_for_state(&served, "one", "up");
         fleet.push(served);
     }
@@ -542,7 +552,8 @@ fn what_came_from_one_source_is_revoked_on_every_node() {
 
 #[test]
 fn a_revoked_node_is_cut_off_and_a_token_is_good_for_one() {
-    let (one, two) = (Served::start(FLEET), Served::start(FLEET));
+    let one = Served::start(FLEET);
+    let two = Served::start(FLEET);
     let [address, token] = join(&one, &two);
     let again = ["node", "join", &address, &token];
     workplace()
@@ -550,9 +561,9 @@ fn a_revoked_node_is_cut_off_and_a_token_is_good_for_one() {
         .refused(7, "AH0802");
 
     // A node is listed before it has come, and another name counts at once.
-    enter(&one, &address, (&workplace(), "three"), &[]);
+    enter(&one, &address, &workplace(), "three", &[]);
     wait_for_state(&one, "three", "down");
-    enter(&one, &address, (&two.place, "second"), &[]);
+    enter(&one, &address, &two.place, "second", &[]);
     wait_for_state(&one, "second", "up");
 
     let second = node(&one, "second").expect("it is up");
@@ -572,7 +583,7 @@ fn a_revoked_node_is_cut_off_and_a_token_is_good_for_one() {
     });
 
     // Its name is free again, and stands for the node that has it now.
-    enter(&one, &address, (&workplace(), "second"), &[]);
+    enter(&one, &address, &workplace(), "second", &[]);
     let revoked = one.place.run(["node", "revoke", "second", "--json"]).json();
     assert_ne!(revoked["node"], second["node"]);
 }

@@ -169,7 +169,7 @@ fn callers_see_the_names_that_they_used_and_no_path_of_the_daemon() {
     let served = start();
     let key = served.key("hr", "operator", "hr");
     let documents = archive(&[(EntryType::Regular, "leave.md", TEXT)]);
-    let (_, upload) = send(&served, &key, (documents.len(), &documents));
+    let (_, upload) = send(&served, &key, documents.len(), &documents);
     let upload = upload["path"].as_str().expect("a path");
     let jobs = [
         reading("wiki/team"),

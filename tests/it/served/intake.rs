@@ -11,7 +11,7 @@ use tar::{Builder, EntryType, Header};
 use super::rig::Served;
 
 /// Sends an archive of this length, of which these bytes come.
-pub(crate) fn send(served: &Served, key: &str, (length, bytes): (usize, &[u8])) -> (u16, Value) {
+pub(crate) fn send(served: &Served, key: &str, length: usize, bytes: &[u8]) -> (u16, Value) {
     let head = format!(
         "POST /v1/uploads HTTP/1.1\r\nHost: {}\r\nAuthorization: Bearer {key}\r\nConnection: close\r\n\
          Content-Length: {length}\r\n\r\n",
@@ -76,10 +76,10 @@ fn documents_that_were_sent_are_read_by_jobs_of_their_tenant() {
             "# Waves\n\nThe wind moves the sea as well: waves follow it for days.\n",
         ),
     ]);
-    let (status, upload) = send(&served, &web, (documents.len(), &documents));
+    let (status, upload) = send(&served, &web, documents.len(), &documents);
     assert_eq!((status, &upload["files"]), (200, &json!(2)), "{upload}");
     assert_eq!(
-        send(&served, &web, (documents.len(), &documents)),
+        send(&served, &web, documents.len(), &documents),
         (200, upload.clone())
     );
     // They stay for jobs of the next daemon.
@@ -113,11 +113,11 @@ fn a_hostile_archive_leaves_nothing_behind() {
         good,
     ] {
         let bytes = archive(&[good, bad]);
-        let (status, refused) = send(&served, &key, (bytes.len(), &bytes));
+        let (status, refused) = send(&served, &key, bytes.len(), &bytes);
         assert_eq!((status, &refused["code"]), (400, &json!("AH0705")), "{refused}");
     }
     // It is refused for what it says, before any of it has come.
-    let (status, refused) = send(&served, &key, ((1 << 30) + 1, b""));
+    let (status, refused) = send(&served, &key, (1 << 30) + 1, b"");
     assert_eq!((status, &refused["code"]), (413, &json!("AH0120")), "{refused}");
     let uploads = std::fs::read_dir(served.place.path(".anthill/uploads")).expect("it is there");
     let tenants = uploads.map(|entry| entry.expect("an entry").file_name());

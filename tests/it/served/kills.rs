@@ -96,7 +96,8 @@ impl Desk {
     /// Takes in that the daemon was killed, and whether the next one is to come to its end.
     fn killed(&self, is_last: bool) {
         let mut asked = self.asked();
-        (asked.waiting, asked.is_open) = (0, is_last);
+        asked.waiting = 0;
+        asked.is_open = is_last;
         asked.kills += 1;
         asked.answered.clear();
         self.changed.notify_all();
@@ -127,7 +128,8 @@ impl Watcher {
         let (whole, _) = text.rsplit_once("\n\n").unwrap_or_default();
         for event in whole.split("\n\n") {
             let field = |name: &str| event.lines().find_map(|line| line.strip_prefix(name));
-            let (kind, data) = (field("event: "), field("data: ").unwrap_or("null"));
+            let kind = field("event: ");
+            let data = field("data: ").unwrap_or("null");
             let data: Value = serde_json::from_str(data).expect("the data is JSON");
             match kind {
                 Some("frame") => {
@@ -164,7 +166,7 @@ fn daemon(model: &ModelServer) -> Served {
 }
 
 /// Hands in a job that has all its workers busy until the last kill. Answers with its id, and how many tasks ask a model.
-fn submit(served: &Served, key: &str, (number, kills): (usize, usize)) -> (String, usize) {
+fn submit(served: &Served, key: &str, number: usize, kills: usize) -> (String, usize) {
     let (role, workers) = match number {
         0 => ("stamper", PROGRAMS),
         _ => ("speaker", (RUNNING - PROGRAMS) / (JOBS - 1)),
@@ -187,7 +189,8 @@ fn submit(served: &Served, key: &str, (number, kills): (usize, usize)) -> (Strin
 
 /// The journal of a job.
 fn frames(served: &Served, key: &str, job_id: &str) -> Vec<Value> {
-    let (mut frames, mut from) = (Vec::new(), Some("1".to_owned()));
+    let mut frames = Vec::new();
+    let mut from = Some("1".to_owned());
     while let Some(first) = from {
         let path = format!("/v1/jobs/{job_id}/frames?from={first}");
         let mut page = served.call(("GET", &path), Some(key), None).json();
@@ -238,14 +241,14 @@ fn a_thousand_running_tasks_outlive_every_kill_and_none_is_paid_for_twice() {
     let kills = endurance(KILLS);
     let mut served = daemon(&model);
     let key = served.key("ci", "developer", "web");
-    let jobs = (0..JOBS).map(|number| submit(&served, &key, (number, kills)));
+    let jobs = (0..JOBS).map(|number| submit(&served, &key, number, kills));
     let jobs: Vec<(String, usize)> = jobs.collect();
 
     let mut watchers = [&jobs[0], &jobs[1]].map(|(job_id, _)| Watcher::new(job_id));
     for kill in 1..=kills {
         let streams = watchers
             .each_ref()
-            .map(|watcher| served.follow((&watcher.path, &key), watcher.seen));
+            .map(|watcher| served.follow(&watcher.path, &key, watcher.seen));
         let are_all = wait_up_to(PATIENCE, || (desk.asked().waiting == RUNNING).then_some(()));
         assert!(are_all.is_some(), "{} tasks are under way", desk.asked().waiting);
         served = served.after_kill_and(|| desk.killed(kill == kills));
@@ -255,7 +258,7 @@ fn a_thousand_running_tasks_outlive_every_kill_and_none_is_paid_for_twice() {
         }
     }
     for watcher in &mut watchers {
-        let stream = served.follow((&watcher.path, &key), watcher.seen);
+        let stream = served.follow(&watcher.path, &key, watcher.seen);
         let end = watcher.hear(&Reply::of_stream(stream)).expect("the end is told");
         assert_eq!(end["status"], "succeeded", "{end}");
     }

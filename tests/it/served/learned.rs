@@ -120,7 +120,9 @@ fn export() -> Vec<u8> {
 
 #[test]
 fn what_is_taught_is_answered_alike_everywhere() {
-    let (export, alone, served) = (export(), workplace(), [Served::start(""), Served::start("")]);
+    let export = export();
+    let alone = workplace();
+    let served = [Served::start(""), Served::start("")];
     let expected = Way::here(&alone).teach(&export);
     assert!(expected[0].contains(" is new"), "{expected:?}");
     let beside = Way::here(&served[0].place).teach(&export);

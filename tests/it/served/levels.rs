@@ -17,7 +17,7 @@ use super::shares;
 const PATIENCE: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(20)];
 
 /// Carries out a job of two tasks for the tenant `web`, and answers which models it has asked.
-fn models(served: &Served, (key, name): (&str, &str), model: &ModelServer) -> BTreeSet<String> {
+fn models(served: &Served, key: &str, name: &str, model: &ModelServer) -> BTreeSet<String> {
     let before = model.calls().len();
     let items = [1, 2].map(|task| format!("{name} {task}"));
     let job = json!({
@@ -41,8 +41,11 @@ fn models(served: &Served, (key, name): (&str, &str), model: &ModelServer) -> BT
 
 #[test]
 fn work_goes_on_with_less_until_an_operator_takes_that_back() {
-    let (most, is_usual) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
-    let (seen, comes_another, under_way) = (Arc::clone(&most), Arc::clone(&is_usual), AtomicUsize::new(0));
+    let most = Arc::new(AtomicUsize::new(0));
+    let is_usual = Arc::new(AtomicBool::new(false));
+    let seen = Arc::clone(&most);
+    let comes_another = Arc::clone(&is_usual);
+    let under_way = AtomicUsize::new(0);
     let model = ModelServer::start(move |call| {
         seen.fetch_max(under_way.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
         let patience = PATIENCE[usize::from(comes_another.load(Ordering::SeqCst))];
@@ -59,7 +62,7 @@ fn work_goes_on_with_less_until_an_operator_takes_that_back() {
 
     let told = place.run(["degrade", "2", "tenant:web", "--because", "a slow provider"]);
     assert!(told.ok().contains("2: the smallest models"));
-    let asked = models(&served, (&key, "less"), &model);
+    let asked = models(&served, &key, "less", &model);
     assert_eq!(asked, BTreeSet::from(["\"small\"".to_owned()]));
     assert_eq!(most.load(Ordering::SeqCst), 1, "one agent after the other");
     let shown = place.run(["job", "show", "less"]).ok();
@@ -72,7 +75,7 @@ fn work_goes_on_with_less_until_an_operator_takes_that_back() {
     place.run(["degrade", "0", "tenant:web"]).ok();
     is_usual.store(true, Ordering::SeqCst);
     // Which models it asks now is chosen by what was learned.
-    models(&served, (&key, "usual"), &model);
+    models(&served, &key, "usual", &model);
     assert_eq!(most.load(Ordering::SeqCst), 2, "both at once");
     place.run(["degrade", "5"]).refused(2, "AH0114");
 }

@@ -78,7 +78,9 @@ fn slow_clients() -> usize {
 /// Asks after its health and for its jobs, again and again. Both are answered all the while.
 fn look_at(served: &Served) {
     let clock = SystemClock::new();
-    let (mut health, mut without_answer, mut answered) = (Vec::new(), Duration::ZERO, clock.mono());
+    let mut health = Vec::new();
+    let mut without_answer = Duration::ZERO;
+    let mut answered = clock.mono();
     let mut lists = 0;
     wait_for("answers to a caller", || {
         let asked = clock.mono();
@@ -88,7 +90,8 @@ fn look_at(served: &Served) {
         without_answer = without_answer.max(clock.mono().saturating_sub(answered));
         if let Some(status) = status {
             assert_eq!(status, 200);
-            (answered, lists) = (clock.mono(), lists + 1);
+            answered = clock.mono();
+            lists = lists + 1;
         }
         (answered >= LOOKED_AT && lists >= ANSWERS).then_some(())
     });

@@ -54,8 +54,9 @@ fn submitted(served: &Served, key: &str, name: &str) -> Reply {
 }
 
 /// Submits jobs for this long, and on a slow machine until one is rejected.
-fn flood(served: &Served, (tenant, key): (&str, &str), time: Duration) -> Asked {
-    let (clock, mut asked) = (SystemClock::new(), Asked::default());
+fn flood(served: &Served, tenant: &str, key: &str, time: Duration) -> Asked {
+    let clock = SystemClock::new();
+    let mut asked = Asked::default();
     while clock.mono() < if asked.refused == 0 { WAIT_MAX } else { time } {
         let name = format!("{tenant}-{}", asked.begun);
         let reply = submitted(served, key, &name);
@@ -99,7 +100,8 @@ fn within(percent: usize, mut times: Vec<Duration>) -> Duration {
 fn an_overload_is_told_to_those_who_make_it_and_costs_others_little() {
     let served = served("agents_max = 4\njobs_max = 64\n", SCRIPT);
     let key = |tenant: &str| served.key(tenant, "developer", tenant);
-    let (quiet, loud) = (key("quiet"), LOUD.map(|tenant| (tenant, key(tenant))));
+    let quiet = key("quiet");
+    let loud = LOUD.map(|tenant| (tenant, key(tenant)));
     let alone = (0..ALONE).map(|number| small_job(&served, &quiet, number));
     let alone = within(100, alone.collect());
     let before = usage(&served);
@@ -109,10 +111,11 @@ fn an_overload_is_told_to_those_who_make_it_and_costs_others_little() {
         let served = &served;
         let callers = loud.iter().flat_map(|tenant| [tenant; CALLERS]);
         let callers: Vec<_> = callers
-            .map(|(tenant, key)| scope.spawn(move || flood(served, (*tenant, key.as_str()), time)))
+            .map(|(tenant, key)| scope.spawn(move || flood(served, *tenant, key.as_str(), time)))
             .collect();
         let health = scope.spawn(move || {
-            let (clock, mut times) = (SystemClock::new(), Vec::new());
+            let clock = SystemClock::new();
+            let mut times = Vec::new();
             while clock.mono() < time {
                 let began = clock.mono();
                 assert_eq!(served.ask_after_health("/healthz").status, 200);
@@ -121,7 +124,8 @@ fn an_overload_is_told_to_those_who_make_it_and_costs_others_little() {
             }
             times
         });
-        let (clock, mut busy) = (SystemClock::new(), Vec::new());
+        let clock = SystemClock::new();
+        let mut busy = Vec::new();
         while clock.mono() < time {
             busy.push(small_job(served, &quiet, ALONE + busy.len()));
         }
@@ -137,7 +141,9 @@ fn an_overload_is_told_to_those_who_make_it_and_costs_others_little() {
 
     // What is taken in is all that the daemon can do: a long run asks for more than a hundred times that.
     let overload = endurance([0, 0, 100]);
-    let (health, jobs, busy) = (within(99, health), busy.len(), within(99, busy));
+    let health = within(99, health);
+    let jobs = busy.len();
+    let busy = within(99, busy);
     let Asked { begun, refused } = asked;
     eprintln!(
         "{begun} jobs were taken in and {refused} refused; health within {health:?}; a small job takes {alone:?} alone and \

@@ -26,7 +26,8 @@ fn what_a_job_leaves_is_read_in_parts() {
         )
     };
     for list in ["tasks", "steps", "artifacts"] {
-        let (mut walked, mut from) = (Vec::new(), json!("0"));
+        let mut walked = Vec::new();
+        let mut from = json!("0");
         while let Some(place) = from.as_str() {
             let (page, next) = rows(&format!("{list}?limit=1&from={place}"));
             walked.extend(page);

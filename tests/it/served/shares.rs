@@ -138,7 +138,9 @@ fn the_built_in_join_obeys_holds_but_needs_no_slot() {
 #[test]
 fn the_number_of_jobs_at_once_changes_without_a_restart() {
     let served = served("jobs_max = 2\n", "[[rules]]\nlatency = \"10m\"\n");
-    let (place, mut running, mut jobs_max) = (&served.place, Vec::new(), 2);
+    let place = &served.place;
+    let mut running = Vec::new();
+    let mut jobs_max = 2;
     // Raised; lowered below what runs; raised again while places are still to go; lowered while there is room.
     for (next, cancelled, expected) in [(2, 0, 2), (5, 0, 5), (1, 2, 3), (4, 0, 4), (4, 4, 4), (2, 4, 2)] {
         let [old, new] = [jobs_max, next].map(|most| format!("jobs_max = {most}"));

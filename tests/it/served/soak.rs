@@ -113,7 +113,8 @@ fn job_of(name: &str, number: usize) -> Value {
 
 /// Hands in jobs and follows each to the end of its run, for so long. Answers how many were taken in.
 fn work(served: &Served, (tenant, key): (&str, &str), time: Duration) -> usize {
-    let (clock, mut begun) = (SystemClock::new(), 0);
+    let clock = SystemClock::new();
+    let mut begun = 0;
     let call = |request: (&str, &str), body: Option<&Value>| served.call(request, Some(key), body);
     while clock.mono() < time {
         let reply = call(
@@ -183,7 +184,8 @@ fn disturb(served: &Served, round: usize) -> u64 {
 fn slope(looks: &[Look], figure: usize) -> f64 {
     let count = looks.len() as f64;
     let middle = |of: &dyn Fn(&Look) -> f64| looks.iter().map(of).sum::<f64>() / count;
-    let (time, value) = (middle(&|look| look.0), middle(&|look| look.1[figure]));
+    let time = middle(&|look| look.0);
+    let value = middle(&|look| look.1[figure]);
     let together = middle(&|look| (look.0 - time) * (look.1[figure] - value));
     3600.0 * together / middle(&|look| (look.0 - time).powi(2))
 }
@@ -193,10 +195,8 @@ fn judge(looks: &[Look], time: Duration) {
     let half = &looks[looks.len() / 2..];
     let mut wrong = Vec::new();
     for (figure, (name, most)) in FIGURES.iter().zip(GROWTH).enumerate() {
-        let (last, grows) = (
-            half.last().map_or(0.0, |look| look.1[figure]),
-            slope(half, figure),
-        );
+        let last = half.last().map_or(0.0, |look| look.1[figure]);
+        let grows = slope(half, figure);
         eprintln!("soak: {name:14} {last:8.1} at the end, {grows:+9.1} an hour, at most {most:+.0}");
         if grows > most {
             wrong.push(name);
@@ -234,7 +234,9 @@ fn a_daemon_gives_back_what_its_work_has_taken() {
             let tenant = (*tenant, key.as_str());
             scope.spawn(move || work(served, tenant, time))
         });
-        let (clock, mut looks, mut removed) = (SystemClock::new(), Vec::new(), 0);
+        let clock = SystemClock::new();
+        let mut looks = Vec::new();
+        let mut removed = 0;
         for round in 0.. {
             removed += disturb(served, round);
             looks.extend(usage(served).map(|taken| (clock.mono().as_secs_f64(), taken)));

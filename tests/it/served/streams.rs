@@ -63,7 +63,8 @@ impl Watcher<'_> {
 
 /// The next event of a stream. Each is a chunk of its own, whose length stands on a line that is passed over.
 fn event(lines: &mut impl Iterator<Item = String>) -> Event {
-    let (mut name, mut id) = (None, None);
+    let mut name = None;
+    let mut id = None;
     for line in lines {
         let Some((field, value)) = line.split_once(": ") else {
             continue;

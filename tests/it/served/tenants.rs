@@ -202,11 +202,7 @@ fn bodies(theirs: &BTreeSet<String>) -> Vec<Value> {
 }
 
 /// Those of these bodies that may suit a request as the daemon describes it, and none at all.
-fn fitting<'a>(
-    document: &Value,
-    (method, path): (&str, &str),
-    bodies: &'a [Value],
-) -> Vec<Option<&'a Value>> {
+fn fitting<'a>(document: &Value, method: &str, path: &str, bodies: &'a [Value]) -> Vec<Option<&'a Value>> {
     let taken = &document["paths"][path][method.to_lowercase()]["requestBody"]["content"];
     let schema = &taken["application/json"]["schema"];
     let named = schema["$ref"].as_str().and_then(|place| place.rsplit('/').next());
@@ -290,7 +286,8 @@ impl<'a> Stranger<'a> {
         check_silent(&reply, &(request, body));
         let (method, place) = request;
         let asked = body.map(Value::to_string);
-        let (elsewhere, other) = (self.emptied(place), asked.as_ref().map(|text| self.emptied(text)));
+        let elsewhere = self.emptied(place);
+        let other = asked.as_ref().map(|text| self.emptied(text));
         if elsewhere == place && other == asked {
             return;
         }
@@ -320,7 +317,8 @@ fn a_tenant_is_told_nothing_of_another_one() {
         "[serve.folders]\ntheirs = \"theirs\"\ncommon = \"common\"\n[serve.bundles]\ntools = \"tools\"\n",
     );
     let [theirs, other] = tenants(&served);
-    let (jobs, told) = (theirs.ask(("GET", "/v1/jobs"), None), theirs.everything());
+    let jobs = theirs.ask(("GET", "/v1/jobs"), None);
+    let told = theirs.everything();
     for part in [&jobs, &told[0], &told[1]] {
         assert!(part.to_string().contains(SECRET), "void: {part}");
     }
@@ -331,7 +329,7 @@ fn a_tenant_is_told_nothing_of_another_one() {
         );
     }
     let sent = archive(&[(EntryType::Regular, "bird.md", "The zyxcanary sings.")]);
-    let (_, upload) = send(&served, &theirs.key, (sent.len(), &sent));
+    let (_, upload) = send(&served, &theirs.key, sent.len(), &sent);
     let upload = upload["path"]
         .as_str()
         .and_then(|path| path.strip_prefix("upload/"));
@@ -342,7 +340,8 @@ fn a_tenant_is_told_nothing_of_another_one() {
     secret.extend(key_ids.chain([PUSHED.to_owned(), upload.expect("an upload").to_owned()]));
 
     let document = served.call(("GET", "/v1/openapi.json"), Some(&other.key), None);
-    let (document, described) = (document.json(), described(&served));
+    let document = document.json();
+    let described = described(&served);
     for role in ["viewer", "developer", "operator"] {
         let key = served.key(role, role, "second");
         let mut stranger = Stranger::new(Tenant { served: &served, key }, &secret);
@@ -361,7 +360,7 @@ fn a_tenant_is_told_nothing_of_another_one() {
     let claimed = format!("{}\r\nanthill-tenant: first", other.key);
     let mut stranger = Stranger::new(other, &secret);
     for (method, path) in &described {
-        let bodies = fitting(&document, (method, path), &bodies);
+        let bodies = fitting(&document, method, path, &bodies);
         for place in places(path, &all) {
             let request = (method.as_str(), place.as_str());
             for body in &bodies {

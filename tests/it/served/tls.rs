@@ -39,7 +39,8 @@ fn client(served: &Served, trusted: &Authority) -> Workplace {
 #[test]
 fn callers_elsewhere_are_answered_over_tls() {
     let place = workplace();
-    let (first, second) = (Authority::generate(), Authority::generate());
+    let first = Authority::generate();
+    let second = Authority::generate();
     install(&place, &issue(&first, 10));
     let served = Served::start_in(place, TLS);
     let address = format!("https://{}", served.http);

@@ -178,7 +178,8 @@ fn a_daemon_takes_no_job_in_while_its_journal_is_gone() {
     );
     documents(&served.place);
     assert_eq!(submitted(&served, 0).status, 200);
-    let (data, aside) = (served.place.path(".anthill"), served.place.path("aside"));
+    let data = served.place.path(".anthill");
+    let aside = served.place.path("aside");
     fs::create_dir(&aside).expect("a folder");
     let move_journal = |from: &Path, to: &Path| {
         // A daemon that waits for it opens it as soon as it is there.

@@ -20,7 +20,8 @@ fn a_job_uses_the_four_reference_servers() {
     let served = Served::start("");
     place.write("project/notes.md", "Ants follow trails.");
     shell(&place, "git init -q project").end().ok();
-    let (project, modules) = (place.path("project"), scripts.join("node_modules"));
+    let project = place.path("project");
+    let modules = scripts.join("node_modules");
     let script = |name| modules.join(format!("@modelcontextprotocol/server-{name}/dist/index.js"));
     let may = json!({ "may": { "read": [modules], "write": [project] } });
     let python = |name| environment().join(format!("bin/mcp-server-{name}"));
@@ -106,10 +107,8 @@ fn an_http_server_gets_its_token_from_a_variable() {
         return;
     };
     let served = Served::start("");
-    let (url, headers) = (
-        format!("http://{}/mcp", served.http),
-        json!({ "Authorization": "Bearer ${KEY}" }),
-    );
+    let url = format!("http://{}/mcp", served.http);
+    let headers = json!({ "Authorization": "Bearer ${KEY}" });
     declare(
         &place,
         &json!({ "hill": { "type": "http", "url": url, "headers": headers } }),

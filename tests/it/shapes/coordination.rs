@@ -120,7 +120,8 @@ fn every_wait_has_a_deadline_and_bad_arguments_are_explained() {
 
 #[test]
 fn a_subscriber_is_woken_by_each_version_and_spends_nothing_meanwhile() {
-    let (subscribed, again) = (Gate::default(), Gate::default());
+    let subscribed = Gate::default();
+    let again = Gate::default();
     let team = Team::new(move |call| {
         if is(call, "solver") {
             let is_second = call.user().contains("rejected");

@@ -25,7 +25,8 @@ fn debate(more: &str) -> String {
 fn every_statement_says_whether_a_check_has_verified_it() {
     let team = stubborn();
     assert_eq!(team.node(&debate("rounds = 3"), "").result(), "right");
-    let (sceptic, critic) = (team.calls_of("sceptic"), team.calls_of("critic"));
+    let sceptic = team.calls_of("sceptic");
+    let critic = team.calls_of("critic");
     assert_eq!((sceptic.len(), critic.len()), (3, 1));
     assert!(!sceptic[0].user().contains("Statement"));
     for (call, second) in [(&sceptic[1], "you"), (&critic[0], "`sceptic`")] {

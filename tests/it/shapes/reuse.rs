@@ -73,7 +73,8 @@ fn places(team: &Team, replica: &ModelServer, prompt: &str) -> BTreeSet<(usize, 
 
 #[test]
 fn a_long_prefix_has_one_server_and_slot_unless_that_server_cannot_serve_it() {
-    let (is_down, has_no_slots) = (Gate::default(), Gate::default());
+    let is_down = Gate::default();
+    let has_no_slots = Gate::default();
     let flags = (is_down.clone(), has_no_slots.clone());
     let team = Team::new(move |call| match () {
         () if flags.1.0.load(Ordering::SeqCst) && !call.body()["id_slot"].is_null() => Response::json(

@@ -120,7 +120,8 @@ fn all_attempts_share_the_budget_of_their_node() {
 
 /// Runs three attempts of which one answers, and a later node. The others answer once that node has started, or never.
 fn race(grace: &str, others_answer: bool) -> Value {
-    let (all_asked, others) = (Gate::default(), Gate::default());
+    let all_asked = Gate::default();
+    let others = Gate::default();
     let end = others.clone();
     let team = Team::new(move |call| {
         match call.number() {

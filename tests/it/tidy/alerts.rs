@@ -160,7 +160,8 @@ fn rules_look_at_several_scrapes() {
 
 #[test]
 fn each_alert_says_how_urgent_it_is_and_where_its_page_is_and_is_tried_out() {
-    let (text, tried) = (read("alerts.yml"), read("alerts_test.yml"));
+    let text = read("alerts.yml");
+    let tried = read("alerts_test.yml");
     let rules = rules(&text);
     for (name, rule) in &rules {
         let page = format!("runbook: anthill explain {name}\n");

@@ -87,7 +87,8 @@ fn what_is_open_in_the_service_is_little_and_has_its_reason_there() {
 
 #[test]
 fn compose_needs_a_password_and_gives_every_daemon_its_database() {
-    let (place, name) = (workplace(), path("container/compose.yml"));
+    let place = workplace();
+    let name = path("container/compose.yml");
     let compose = |variables: &str| {
         let file = place.write("variables", variables).display().to_string();
         ask(
@@ -118,7 +119,8 @@ fn compose_needs_a_password_and_gives_every_daemon_its_database() {
 
 #[test]
 fn the_manifests_fit_the_schemas_of_kubernetes_and_their_configuration() {
-    let (manifests, config) = (read("kubernetes/anthill.yml"), load("kubernetes/anthill.toml"));
+    let manifests = read("kubernetes/anthill.yml");
+    let config = load("kubernetes/anthill.toml");
     let health = config
         .telemetry
         .metrics_addr
@@ -175,7 +177,8 @@ fn all_that_containers_are_given_is_there() {
 
 #[test]
 fn each_daemon_of_the_containers_is_watched_and_balanced() {
-    let (watched, balanced) = (read("container/nodes.yml"), read("container/haproxy.cfg"));
+    let watched = read("container/nodes.yml");
+    let balanced = read("container/haproxy.cfg");
     for name in ["one", "two", "three"] {
         let config = load(&format!("container/{name}.toml"));
         let address = config

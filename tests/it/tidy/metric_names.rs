@@ -150,7 +150,8 @@ fn flaws(source: &Source) -> Vec<Flaw> {
         .unwrap_or_else(|error| panic!("{}: {error}", source.path));
     let mut found = Vec::new();
     calls(stream, &mut found);
-    let (mut described, mut flaws) = (Vec::new(), Vec::new());
+    let mut described = Vec::new();
+    let mut flaws = Vec::new();
     for (recorder, argument) in found {
         match argument {
             Ok(constant) => described.push((recorder, constant)),

@@ -27,7 +27,8 @@ fn a_cached_loop_of_twelve_steps_costs_at_most_forty_percent() {
             assert_eq!(job.vendor.try_count(), 12, "{api:?}");
             job
         });
-        let (bill, full_bill) = (cached.vendor.bill(), uncached.vendor.bill());
+        let bill = cached.vendor.bill();
+        let full_bill = uncached.vendor.bill();
         eprintln!(
             "{api:?}: a cached loop costs {:.1} % of an uncached one",
             100.0 * bill as f64 / full_bill as f64

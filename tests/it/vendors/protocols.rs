@@ -89,7 +89,8 @@ fn a_model_writes_the_plan_in_each_protocol() {
         job.check_bill();
         let tries = job.vendor.tries();
         assert_eq!(tries.len(), 2, "{api:?}");
-        let (planner, is_claude) = (&tries[0].prompt, api == Api::Messages);
+        let planner = &tries[0].prompt;
+        let is_claude = api == Api::Messages;
         assert!(
             !is_claude || planner.schema().is_none(),
             "the schema exceeds Anthropic's limits"

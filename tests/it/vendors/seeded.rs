@@ -137,11 +137,9 @@ fn the_bill_exceeds_neither_the_booked_cost_nor_the_limit() {
     });
     let sum = |of: fn(&Run) -> u64| runs.iter().map(of).sum::<u64>();
     let usd = |of: fn(&Run) -> u64| sum(of) as f64 / 1e6;
-    let (kills, failed_tries, succeeded) = (
-        sum(|run| run.kills),
-        sum(|run| run.failed_tries),
-        sum(|run| run.has_succeeded.into()),
-    );
+    let kills = sum(|run| run.kills);
+    let failed_tries = sum(|run| run.failed_tries);
+    let succeeded = sum(|run| run.has_succeeded.into());
     eprintln!(
         "{seeds} runs, billed ${:.2}, booked ${:.2}, of which ${:.2} at the bound; {kills} kills, {failed_tries} paid failed tries, \
          {succeeded} jobs succeeded",

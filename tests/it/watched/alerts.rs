@@ -211,7 +211,7 @@ fn each_fault_has_its_alert_its_panel_and_a_command_that_names_it() {
         let is_shown = FAULTS.iter().any(|fault| fault.is_shown(&prometheus));
         (are_well(&prometheus) && !is_shown).then_some(())
     });
-    let look = |answering: usize| stretched::look(&prometheus, (prometheus.now(), answering));
+    let look = |answering: usize| stretched::look(&prometheus, prometheus.now(), answering);
     let well = look(6);
 
     let asked = FAULTS.each_ref().map(|fault| {
@@ -256,7 +256,7 @@ fn each_fault_has_its_alert_its_panel_and_a_command_that_names_it() {
         minutes: 45,
         alerts: FAULTS.iter().map(|fault| [fault.alert, fault.instance]).collect(),
     };
-    stretched::judge(promtool, (&[episode], &look(6)));
+    stretched::judge(promtool, &[episode], &look(6));
 }
 
 #[test]

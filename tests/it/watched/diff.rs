@@ -11,7 +11,7 @@ const CONFIG: &str = "[serve.bundles]\nword = \"word\"\n";
 /// A job of the tenant of a key that has ended.
 #[track_caller]
 fn ended(served: &Served, key: &str, word: &str) -> String {
-    let reply = submit(served, key, (word, MODEL));
+    let reply = submit(served, key, word, MODEL);
     assert_eq!(reply.status, 200, "{}", reply.text());
     let job_id = reply.json()["job_id"].as_str().expect("an id").to_owned();
     let path = format!("/v1/jobs/{job_id}");

@@ -502,7 +502,8 @@ pub(super) fn demand_moved(daemons: &Watched, before: &[String; 2]) {
         );
     }
 
-    let (metrics, after) = (described(), page(one));
+    let metrics = described();
+    let after = page(one);
     let known: BTreeSet<&str> = series_of(&before[0]).map(|(series, _)| series).collect();
     for (series, _) in series_of(&after) {
         let (name, labels) = parts(series, &metrics);

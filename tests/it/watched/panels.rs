@@ -182,7 +182,8 @@ pub(super) fn demand_cluster_filled(prometheus: &Prometheus) {
 
 /// Whether the dashboard of a cluster shows a metric.
 fn is_of_cluster(metric: &str) -> bool {
-    let (dashboard, metric) = (table::cluster(), BTreeSet::from([metric]));
+    let dashboard = table::cluster();
+    let metric = BTreeSet::from([metric]);
     let mut series = dashboard.panels().flat_map(|panel| &panel.series);
     series.any(|series| without(&series.filled(), &metric).is_some())
 }
@@ -212,7 +213,8 @@ fn demand_shown(
 
 #[test]
 fn the_dashboards_are_those_of_the_table() {
-    let (folder, dashboards) = (config("grafana/dashboards"), table::dashboards());
+    let folder = config("grafana/dashboards");
+    let dashboards = table::dashboards();
     for dashboard in &dashboards {
         let json = serde_json::to_string_pretty(&dashboard.json()).expect("it is JSON");
         golden(

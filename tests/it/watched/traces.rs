@@ -148,7 +148,8 @@ fn compare(place: &Workplace, spans: &BTreeMap<u64, Span>, asked_by: Option<&Tra
     let job_id: JobId = job.parse().expect("an id");
     let trace = JobTrace::new(job_id, asked_by);
     let root = trace.job(job_id, 0);
-    let (mut told, mut tokens) = (BTreeSet::from([root.span_id]), 0);
+    let mut told = BTreeSet::from([root.span_id]);
+    let mut tokens = 0;
     for event in place.run(["job", "events", job, "--json"]).json_lines() {
         let fields = &event["fields"];
         let task = || -> TaskId { serde_json::from_value(fields["task_id"].clone()).expect("an id") };
@@ -219,7 +220,8 @@ fn a_model_span_reports_cached_tokens_and_what_they_saved() {
 
 #[test]
 fn a_job_is_one_trace_from_its_submitter_to_models_tools_and_programs() {
-    let (collector, model) = (Collector::start(), ModelServer::start(|call| call.says("done")));
+    let collector = Collector::start();
+    let model = ModelServer::start(|call| call.says("done"));
     let config = collector.config(false) + &model.config(Protocol::Openai, "");
     let place = workplace().with_variable("TRACEPARENT", SUBMITTER);
     let served = Served::start_in(place, &config);
@@ -334,7 +336,8 @@ fn a_request_that_its_provider_refuses_is_a_failed_span_below_its_task() {
 
 #[test]
 fn a_collector_that_we_did_not_write_reads_the_trace_and_passes_it_on() {
-    let (behind, model) = (Collector::start(), ModelServer::start(|call| call.says("done")));
+    let behind = Collector::start();
+    let model = ModelServer::start(|call| call.says("done"));
     let Some(collector) = trace_collector(&behind.0.url()) else {
         return;
     };
@@ -352,7 +355,8 @@ fn a_collector_that_we_did_not_write_reads_the_trace_and_passes_it_on() {
 
 #[test]
 fn a_job_without_a_daemon_is_told_as_well() {
-    let (collector, model) = (Collector::start(), ModelServer::start(|call| call.says("done")));
+    let collector = Collector::start();
+    let model = ModelServer::start(|call| call.says("done"));
     let place = workplace().with_variable("OTEL_EXPORTER_OTLP_ENDPOINT", &collector.0.url());
     model.configure(&place, Protocol::Openai, "");
     write_job(&place);
@@ -441,7 +445,8 @@ fn a_request_to_a_collector_ends_after_its_timeout() {
 /// A daemon serves as the collector: its status 401 shows that the connection was made.
 #[test]
 fn a_collector_is_trusted_by_the_certificate_in_the_variable() {
-    let (place, authority) = (workplace(), Authority::generate());
+    let place = workplace();
+    let authority = Authority::generate();
     let issued = authority.issue(Timestamp(4_102_444_800_000));
     place.write("server.pem", issued.certificate);
     let key = place.write("server.key", issued.key);

@@ -22,7 +22,7 @@ budget.day = { usd = 0.25 }
 /// Hands in a job of the tenant of a key.
 #[track_caller]
 fn submitted(served: &Served, key: &str, word: &str) -> String {
-    let reply = submit(served, key, (word, MODEL));
+    let reply = submit(served, key, word, MODEL);
     assert_eq!(reply.status, 200, "{}", reply.text());
     reply.json()["job_id"].as_str().expect("an id").to_owned()
 }

@@ -182,7 +182,7 @@ impl Watched {
             (self.running() == ["stuck"]).then_some(())
         });
         for name in ["asleep", "in-line"] {
-            self.submit((&quiet, name), json!({}), only("sleeper"));
+            self.submit(&quiet, name, json!({}), only("sleeper"));
         }
         for command in ["knowledge revoke --source person", "degrade 1 tenant:web", "gc"] {
             self.one.place.run(command.split(' ')).ok();
@@ -202,7 +202,7 @@ impl Watched {
     fn meet(&self) {
         let [address, _] = join(&self.one, &self.two);
         let three = Served::start(FLEET);
-        enter(&self.one, &address, (&three.place, "three"), &[]);
+        enter(&self.one, &address, &three.place, "three", &[]);
         wait_for_state(&self.one, "three", "up");
         drop(three);
         let mut stranger = TcpStream::connect(&address).expect("the node takes links");
@@ -213,18 +213,17 @@ impl Watched {
     #[track_caller]
     fn run_on_models(&self, web: &str, poor: &str) {
         let chosen = json!({ "model": "fake/large", "routing": { "models": ["fake/small", "fake/large"] } });
-        self.submit((web, "chosen"), chosen, each("teller", 16));
+        self.submit(web, "chosen", chosen, each("teller", 16));
         for model in ["flaky", "stuck"] {
             let more = json!({ "model": format!("{model}/m"), "work": { "workers_max": 3 } });
-            let job_id = self.submit((web, model), more, each("teller", 6));
+            let job_id = self.submit(web, model, more, each("teller", 6));
             if model == "stuck" {
                 let events = format!("/v1/jobs/{job_id}/events");
-                self.follower
-                    .get_or_init(|| self.one.follow((&events, web), None));
+                self.follower.get_or_init(|| self.one.follow(&events, web, None));
             }
         }
         let dear = json!({ "model": "fake/large", "work": { "answer_tokens_max": 50, "workers_max": 1 } });
-        self.submit((poor, "dear"), dear, each("teller", 4));
+        self.submit(poor, "dear", dear, each("teller", 4));
     }
 
     /// Jobs whose work is done by programs, or by a person.
@@ -257,7 +256,7 @@ impl Watched {
                 json!([write, checked("editor", json!(["write"])), all(&["each"])]),
             ),
         ] {
-            self.submit((key, name), json!({}), nodes);
+            self.submit(key, name, json!({}), nodes);
         }
     }
 
@@ -266,7 +265,8 @@ impl Watched {
     fn write(&self, web: &str) {
         for name in ["approved", "unapproved"] {
             self.submit(
-                (web, name),
+                web,
+                name,
                 json!({}),
                 json!([{ "id": "send", "kind": "tool", "tool": "send" }]),
             );
@@ -325,7 +325,7 @@ impl Watched {
     /// An operator cuts off a program.
     #[track_caller]
     fn cut_off(&self, web: &str) {
-        let job_id = self.submit((web, "cut-off"), json!({}), only("sleeper"));
+        let job_id = self.submit(web, "cut-off", json!({}), only("sleeper"));
         let place = &self.one.place;
         wait_for("a program that has asked", || {
             let events = place.run(["job", "events", &job_id]).ok();
@@ -336,7 +336,7 @@ impl Watched {
 
     /// Hands in a job of the crew for the tenant of a key. Answers with its id.
     #[track_caller]
-    fn submit(&self, (key, name): (&str, &str), mut job: Value, nodes: Value) -> String {
+    fn submit(&self, key: &str, name: &str, mut job: Value, nodes: Value) -> String {
         job["name"] = name.into();
         job["goal"] = format!("Do the work that is called {name}.").into();
         job["bundle"] = "crew".into();
@@ -420,12 +420,13 @@ fn all(deps: &[&str]) -> Value {
 #[test]
 fn every_metric_moves_and_every_panel_shows_it() {
     let daemons = Watched::start();
-    let (before, prometheus) = (metrics::pages(&daemons), panels::watch(&daemons));
+    let before = metrics::pages(&daemons);
+    let prometheus = panels::watch(&daemons);
     daemons.work();
     metrics::demand_moved(&daemons, &before);
     // A store copies its log when it is idle, and a rate needs a second time.
     for role in ["searcher", "sleeper"] {
-        daemons.submit((&daemons.one.admin_key, role), json!({}), only(role));
+        daemons.submit(&daemons.one.admin_key, role, json!({}), only(role));
     }
     if let Some(prometheus) = prometheus {
         panels::demand_filled(&prometheus);

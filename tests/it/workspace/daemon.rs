@@ -95,7 +95,8 @@ fn a_remote_daemon_gets_empty_and_binary_files() {
         &[json!({ "text": "Done." })],
     );
     let served = Served::start_in(place, &LISTED.replace("listed", "coder"));
-    let (key, remote) = (served.key("ci", "developer", "default"), with_agent());
+    let key = served.key("ci", "developer", "default");
+    let remote = with_agent();
     remote.write("project/empty", "");
     remote.write("project/.gitignore", "built");
     remote.write("project/data", [0, 1, 2]);

@@ -81,7 +81,8 @@ impl Workplace {
     /// The ids of the processes that work below the data directory, as programs of bundles do; none where the system does
     /// not tell.
     pub fn programs(&self) -> Vec<String> {
-        let (folder, processes) = (self.path(".anthill").canonicalize(), fs::read_dir("/proc"));
+        let folder = self.path(".anthill").canonicalize();
+        let processes = fs::read_dir("/proc");
         let (Ok(folder), Ok(processes)) = (folder, processes) else {
             return Vec::new();
         };

@@ -46,7 +46,8 @@ impl Cluster {
     /// The same with another URL of the database, such as that of a proxy.
     #[track_caller]
     pub fn add_via(&mut self, url: &str, place: Workplace, config: &str) -> &mut Served {
-        let (number, links) = (self.nodes.len(), free_address());
+        let number = self.nodes.len();
+        let links = free_address();
         let defaults = format!(
             "[cluster]\nname = \"{}\"\nlease = \"2s\"\n[serve]\nlisten = \"{}\"\n[telemetry]\nmetrics_addr = \"{}\"\n\
              [fleet]\nlisten = \"{links}\"\naddress = \"{links}\"\n",

@@ -121,7 +121,8 @@ impl Postgres {
     /// Stops the server if it runs, starts it, and waits until it accepts connections.
     pub fn restart(&mut self) {
         self.stop();
-        let (program, data) = (self.programs.join("postgres"), self.data());
+        let program = self.programs.join("postgres");
+        let data = self.data();
         let port = format!("--port={}", self.address.port());
         let program = [
             program.as_os_str(),
@@ -269,7 +270,8 @@ fn template(programs: &Path) -> PathBuf {
     }
     // The server's user may have no access to the target folder.
     let scratch = tempfile::tempdir().expect("a temporary folder can be made");
-    let (password, data) = (scratch.path().join("password"), scratch.path().join("data"));
+    let password = scratch.path().join("password");
+    let data = scratch.path().join("data");
     fs::write(&password, VERIFIER).expect("a file can be written");
     hand_over(scratch.path());
     let mut initdb = unprivileged(programs.join("initdb"));

@@ -263,7 +263,7 @@ impl Served {
     /// Opens a stream of events behind the last one that was seen. [`Reply::of_stream`] reads it when the daemon is gone, or
     /// until it ends.
     #[track_caller]
-    pub fn follow(&self, (path, key): (&str, &str), seen: Option<u64>) -> TcpStream {
+    pub fn follow(&self, path: &str, key: &str, seen: Option<u64>) -> TcpStream {
         let seen = seen.map_or_else(String::new, |seen| format!("Last-Event-ID: {seen}\r\n"));
         let headers = format!("Authorization: Bearer {key}\r\n{seen}");
         let asked = asked(&self.http, ("GET", path), (&headers, ""));

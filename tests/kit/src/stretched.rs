@@ -101,7 +101,7 @@ pub fn wait_for_end(prometheus: &Prometheus, alerts: &[Alert]) {
 /// Looks at all daemons, as they are behind a moment in seconds since 1970. As many as this have to answer: one that is busy may be
 /// late for a scrape, and is not away.
 #[track_caller]
-pub fn look(prometheus: &Prometheus, (since, answering): (f64, usize)) -> Look {
+pub fn look(prometheus: &Prometheus, since: f64, answering: usize) -> Look {
     let scraped = format!("min(timestamp(up)) > {since} and count(up == 1) == {answering}");
     let all = format!("{{job=\"anthill\", __name__!~\"ALERTS.*\"}} and on () ({scraped})");
     let samples = wait_for("a scrape of each daemon", || {
@@ -130,7 +130,7 @@ fn written(mut labels: BTreeMap<String, String>) -> String {
 
 /// Has the shipped rules judge episodes that have followed each other. When all of them are over and `mended`, no alert may be left.
 #[track_caller]
-pub fn judge(promtool: PathBuf, (episodes, mended): (&[Episode], &Look)) {
+pub fn judge(promtool: PathBuf, episodes: &[Episode], mended: &Look) {
     let place = Workplace::new(promtool);
     for name in ["recording.yml", "alerts.yml"] {
         place.write(name, shipped(&format!("prometheus/{name}")));
@@ -142,7 +142,7 @@ pub fn judge(promtool: PathBuf, (episodes, mended): (&[Episode], &Look)) {
     let names: BTreeSet<&String> = names.collect();
     let series = names
         .into_iter()
-        .map(|name| json!({ "series": name, "values": values(name, (episodes, mended)) }));
+        .map(|name| json!({ "series": name, "values": values(name, episodes, mended) }));
     let test = json!({
         "rule_files": ["recording.yml", "alerts.yml"],
         "evaluation_interval": "1m",
@@ -186,7 +186,7 @@ fn expected(minutes: u32, expression: &str, samples: &Value) -> Value {
 }
 
 /// The values of a series in all minutes.
-fn values(name: &str, (episodes, mended): (&[Episode], &Look)) -> String {
+fn values(name: &str, episodes: &[Episode], mended: &Look) -> String {
     let of_episodes = episodes.iter().flat_map(|episode| {
         let well = (0..WELL).map(move |_| episode.well.value(name));
         well.chain((0..episode.minutes).map(move |minute| episode.value(name, minute)))
@@ -209,10 +209,12 @@ fn values(name: &str, (episodes, mended): (&[Episode], &Look)) -> String {
 impl Episode {
     /// The value of a series in a minute of the faults.
     fn value(&self, name: &str, minute: u32) -> Option<f64> {
-        let (first, last) = (self.faulty.first()?, self.faulty.last()?);
+        let first = self.faulty.first()?;
+        let last = self.faulty.last()?;
         let metric = name.split('{').next().unwrap_or(name);
         if AGES.iter().any(|[_, age]| *age == metric) {
-            let (from, to) = (first.value(name)?, last.value(name)?);
+            let from = first.value(name)?;
+            let to = last.value(name)?;
             // What has grown older all the time has gone on.
             let is_the_same = to - from > (last.at - first.at) / 2.0;
             let further = if is_the_same {

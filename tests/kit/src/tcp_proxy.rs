@@ -87,7 +87,8 @@ async fn forward(mut client: TcpStream, upstreams: Vec<SocketAddr>, state: watch
         return;
     };
     let _ = (client.set_nodelay(true), server.set_nodelay(true));
-    let ((from_client, to_client), (from_server, to_server)) = (client.split(), server.split());
+    let (from_client, to_client) = client.split();
+    let (from_server, to_server) = server.split();
     let is_cut = |state: &State| state.cuts != first.cuts;
     let drops = |direction: fn(&State) -> bool| {
         let state = state.borrow();

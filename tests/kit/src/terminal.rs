@@ -125,7 +125,9 @@ fn modes(line: impl AsFd) -> Modes {
 /// What stands on a screen of this size after all that was written.
 fn drawn(written: &str, (columns, rows): (u16, u16)) -> String {
     let empty = vec![vec![' '; usize::from(columns)]; usize::from(rows)];
-    let (mut cells, mut row, mut column) = (empty.clone(), 0, 0);
+    let mut cells = empty.clone();
+    let mut row = 0;
+    let mut column = 0;
     let mut rest = written;
     while let Some(letter) = rest.chars().next() {
         if let Some(behind) = rest.strip_prefix("\u{1b}[") {
@@ -134,7 +136,8 @@ fn drawn(written: &str, (columns, rows): (u16, u16)) -> String {
             if after.starts_with('H') {
                 let mut places = numbers.split(';').map(|number| number.parse().unwrap_or(1));
                 let mut next = || places.next().unwrap_or(1_usize).saturating_sub(1);
-                (row, column) = (next(), next());
+                row = next();
+                column = next();
             } else if after.starts_with('J') {
                 cells.clone_from(&empty);
             }

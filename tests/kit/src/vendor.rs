@@ -170,7 +170,8 @@ impl Vendor {
     /// Returns a configuration with this vendor's prices and its providers `azure` (Chat Completions), `openai` (Responses) and
     /// `anthropic`. `more` is added to each provider's table.
     pub fn config(&self, more: &str) -> String {
-        let (url, long_above) = (self.server.url(), lock(&self.account).long_above);
+        let url = self.server.url();
+        let long_above = lock(&self.account).long_above;
         let mut config = String::new();
         for (name, kind) in [
             ("azure", "openai"),

@@ -48,7 +48,8 @@ pub fn run(patch: &WorldPatch, mono: &dyn Fn() -> Duration) -> Report {
     report.figure("read_card_us", ms_since(start) * 1e3 / CARDS as f64);
     // A tenth of the roles is unavailable.
     let gate = |card: &RoleCard| card.name.ends_with('0').then(|| "health".to_owned());
-    let (mut times, mut found) = (Vec::new(), 0.0);
+    let mut times = Vec::new();
+    let mut found = 0.0;
     for number in 0..QUERIES {
         let meant = &cards[lots.below(CARDS) | 1];
         let needs = Needs {

@@ -508,7 +508,8 @@ impl<'a> Run<'a> {
     }
 
     fn act(&mut self, round: usize) {
-        let (mut honest, mut late) = (Yield::default(), Yield::default());
+        let mut honest = Yield::default();
+        let mut late = Yield::default();
         let tasks = self.world.tasks_per_node - round * self.world.tasks_per_round;
         for step in 0..tasks.min(self.world.tasks_per_round) {
             let task = round * self.world.tasks_per_round + step;
@@ -589,7 +590,8 @@ impl<'a> Run<'a> {
                 if self.is_split(asker, peer, round) || !arrives() {
                     continue;
                 }
-                let (answered, returned) = (arrives(), arrives());
+                let answered = arrives();
+                let returned = arrives();
                 let Ok([asking, asked]) = self.nodes.get_disjoint_mut([asker, peer]) else {
                     continue;
                 };

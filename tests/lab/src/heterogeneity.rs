@@ -100,7 +100,8 @@ impl Row {
 fn tell(report: &mut Report, suffix: &str, rows: &[Row]) -> Vec<f64> {
     let column = |of: fn(&Row) -> f64| -> Vec<f64> { rows.iter().map(of).collect() };
     let isolated = column(|row| row.isolated);
-    let (naive, ours) = (column(|row| row.naive), column(|row| row.ours));
+    let naive = column(|row| row.naive);
+    let ours = column(|row| row.ours);
     let ratios = over_mean(&ours, &isolated);
     report.mean(&format!("ours_over_isolated{suffix}"), &ratios);
     report.mean(

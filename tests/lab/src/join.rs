@@ -16,7 +16,8 @@ const LEARNED: f64 = 0.9;
 
 /// Runs the experiment.
 pub fn run(patch: &WorldPatch, progress: Progress<'_>) -> Report {
-    let (seeds, first) = (patch.seeds.unwrap_or(SEEDS), patch.seed.unwrap_or(1));
+    let seeds = patch.seeds.unwrap_or(SEEDS);
+    let first = patch.seed.unwrap_or(1);
     let base = World {
         tasks_per_node: 800,
         join: Some(Join { at: 400, nodes: 1 }),
@@ -28,7 +29,8 @@ pub fn run(patch: &WorldPatch, progress: Progress<'_>) -> Report {
         let told = |now, _| progress(done * u64::from(seeds) + now, 2 * u64::from(seeds));
         for_each_seed(seeds, first, &told, |seed| world.run(learners, seed))
     };
-    let (ours, isolated) = (arm(Learners::Fleet, 0), arm(Learners::Isolated, 1));
+    let ours = arm(Learners::Fleet, 0);
+    let isolated = arm(Learners::Isolated, 1);
     let mut report = Report::new("join", described(&world, seeds, first), seeds);
     let tasks =
         |traces: &[Trace]| (rounds_to(&late_shares(traces), 0, LEARNED) * world.tasks_per_round) as f64;

@@ -92,9 +92,10 @@ pub fn run(
     progress: Progress<'_>,
     program: &Path,
 ) -> Result<Report, String> {
-    let (seeds, first) = (patch.seeds.unwrap_or(SEEDS), patch.seed.unwrap_or(1));
+    let seeds = patch.seeds.unwrap_or(SEEDS);
+    let first = patch.seed.unwrap_or(1);
     let world = event.world().patched(patch);
-    let lived = live(program, &world, (seeds, first), progress)?;
+    let lived = live(program, &world, seeds, first, progress)?;
     let regrets = |traces: &[Trace]| -> Vec<f64> {
         let regrets = traces.iter().map(|trace| event.regret(&world, trace));
         regrets.collect()

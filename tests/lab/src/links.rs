@@ -66,7 +66,8 @@ struct Lived {
 pub fn live(
     program: &Path,
     world: &World,
-    (seeds, first): (u32, u64),
+    seeds: u32,
+    first: u64,
     progress: Progress<'_>,
 ) -> Result<Vec<Trace>, String> {
     let seeds = u64::from(seeds);

@@ -69,7 +69,8 @@ impl Lots {
 
     /// A value by a beta distribution.
     pub fn beta(&mut self, a: f64, b: f64) -> f64 {
-        let (left, right) = (self.gamma(a), self.gamma(b));
+        let left = self.gamma(a);
+        let right = self.gamma(b);
         left / (left + right).max(f64::MIN_POSITIVE)
     }
 

@@ -68,7 +68,8 @@ fn measure(signals: usize, seed: u64, mono: &dyn Fn() -> Duration) -> Measured {
     let orders: Vec<_> = (0..WRITES).map(|_| order(signals, &mut chance)).collect();
     let cells = WRITES * signals * ORIGINS;
     let params = Params::default();
-    let (mut home, mut away) = (Replica::new(&params), Replica::new(&params));
+    let mut home = Replica::new(&params);
+    let mut away = Replica::new(&params);
     let empty = away.memory_bytes();
     let mut writers: Vec<Writer> = (0..ORIGINS)
         .map(|node| Writer::resume(&home, origin(node), 0))
@@ -113,7 +114,8 @@ const fn origin(node: usize) -> Origin {
 fn spans(facts: &[Fact]) -> Vec<Span> {
     let mut spans: Vec<Span> = Vec::with_capacity(ORIGINS);
     for fact in facts {
-        let (stream, seq) = (fact.stream(), fact.stamp().seq);
+        let stream = fact.stream();
+        let seq = fact.stamp().seq;
         match spans.iter_mut().find(|span| span.stream == stream) {
             Some(span) => span.upto = seq,
             None => spans.push(Span {
@@ -128,7 +130,8 @@ fn spans(facts: &[Fact]) -> Vec<Span> {
 
 /// The same cells, twice each as above, into two hash maps.
 fn limit(keys: &[CellKey], orders: &[Vec<(usize, usize)>], mono: &dyn Fn() -> Duration) -> f64 {
-    let (mut home, mut away) = (HashMap::new(), HashMap::new());
+    let mut home = HashMap::new();
+    let mut away = HashMap::new();
     let begun = mono();
     let mut cells = 0_u64;
     for order in orders {

@@ -24,7 +24,8 @@ const LOST_MOST: f64 = 0.05;
 
 /// Runs the experiment: simulated, or with a process for each node where a program is given that can be one.
 pub fn run(patch: &WorldPatch, progress: Progress<'_>, program: Option<&Path>) -> Result<Report, String> {
-    let (seeds, first) = (patch.seeds.unwrap_or(SEEDS), patch.seed.unwrap_or(1));
+    let seeds = patch.seeds.unwrap_or(SEEDS);
+    let first = patch.seed.unwrap_or(1);
     let world = World {
         contexts: 50,
         strategies: 40,
@@ -40,7 +41,7 @@ pub fn run(patch: &WorldPatch, progress: Progress<'_>, program: Option<&Path>) -
         let all = 2 * PLANTERS.len() as u64 * u64::from(seeds);
         let told = |now, _| progress(done * u64::from(seeds) + now, all);
         if let Some(program) = program {
-            live(program, world, (seeds, first), &told)
+            live(program, world, seeds, first, &told)
         } else {
             let run = |seed| world.run(Learners::Fleet, seed);
             Ok(for_each_seed(seeds, first, &told, run))
@@ -57,7 +58,8 @@ pub fn run(patch: &WorldPatch, progress: Progress<'_>, program: Option<&Path>) -
             attack: Some(Attack::PraiseBad),
             ..honest.clone()
         };
-        let (with, without) = (lived(&planted, 2 * turn)?, lived(&honest, 2 * turn + 1)?);
+        let with = lived(&planted, 2 * turn)?;
+        let without = lived(&honest, 2 * turn + 1)?;
         let choices = (world.nodes.saturating_sub(planters) * world.tasks_per_node) as f64;
         let pairs = || with.iter().zip(&without);
         let steered = pairs().map(|(with, without)| (with.bad - without.bad) / choices);

@@ -104,7 +104,8 @@ impl One {
 
 fn tell_one(report: &mut Report, world: &World, rows: &[One]) {
     let column = |of: fn(&One) -> f64| -> Vec<f64> { rows.iter().map(of).collect() };
-    let (clean, isolated) = (column(|one| one.clean), column(|one| one.isolated));
+    let clean = column(|one| one.clean);
+    let isolated = column(|one| one.isolated);
     report.mean("regret", &column(|one| one.attacked));
     report.mean("regret_credulous", &column(|one| one.credulous));
     report.mean("regret_clean", &clean);

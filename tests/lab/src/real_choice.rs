@@ -247,7 +247,8 @@ impl<'a> Fleet<'a> {
         let mut trace = Trace::default();
         for round in 0..rounds {
             let now = BEGIN_MS + round as u64 * ROUND_MS;
-            let (mut chosen, mut best) = (0.0, 0.0);
+            let mut chosen = 0.0;
+            let mut best = 0.0;
             for number in 0..self.nodes.len() {
                 let (got, could) = self.turn(number, round, now);
                 chosen += got;
@@ -319,11 +320,10 @@ pub fn run(patch: &WorldPatch, measured: &Measured, progress: Progress<'_>) -> R
         panic!("the matrix must fit together: {problem}");
     }
     let choices = Choices::of(measured);
-    let (nodes, tasks) = (
-        patch.nodes.unwrap_or(NODES),
-        patch.tasks_per_node.unwrap_or(TASKS),
-    );
-    let (seeds, seed) = (patch.seeds.unwrap_or(SEEDS), patch.seed.unwrap_or(1));
+    let nodes = patch.nodes.unwrap_or(NODES);
+    let tasks = patch.tasks_per_node.unwrap_or(TASKS);
+    let seeds = patch.seeds.unwrap_or(SEEDS);
+    let seed = patch.seed.unwrap_or(1);
     let worlds = for_each_seed(seeds, seed, progress, |seed| {
         let fleet = |choices: &Choices, nodes, lean| Fleet::new(choices, nodes, lean, seed).run(tasks);
         let unrelated = choices.shuffled(seed);

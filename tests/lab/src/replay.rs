@@ -181,7 +181,8 @@ pub fn run(patch: &WorldPatch, outcomes: &Outcomes, progress: Progress<'_>) -> R
             panic!("the table must fit together: {problem}");
         }
     }
-    let (seeds, first) = (patch.seeds.unwrap_or(SEEDS), patch.seed.unwrap_or(1));
+    let seeds = patch.seeds.unwrap_or(SEEDS);
+    let first = patch.seed.unwrap_or(1);
     let ways = Ways::of(outcomes);
     let worlds = for_each_seed(seeds, first, progress, |seed| World {
         ways: [Learner::Ours(1), Learner::Thompson, Learner::Greedy].map(|learner| ways.lose(learner, seed)),
@@ -227,10 +228,8 @@ fn geometric_mean(values: &[f64]) -> f64 {
 /// How ways of working are learned, by one node and by a fleet.
 fn tell_ways(report: &mut Report, worlds: &[World], ways: &Ways) {
     let ratios = |worlds: &[World], other: usize, studied: bool| -> Vec<f64> {
-        let (ours, others) = (
-            means(worlds, |world| &world.ways[0]),
-            means(worlds, |world| &world.ways[other]),
-        );
+        let ours = means(worlds, |world| &world.ways[0]);
+        let others = means(worlds, |world| &world.ways[other]);
         let pairs = ours.iter().zip(&others).zip(&ways.is_studied);
         pairs
             .filter(|(_, is_studied)| **is_studied == studied)

@@ -77,7 +77,8 @@ pub fn run(
 }
 
 fn distinct(pages: &[Page]) -> Vec<&Page> {
-    let (mut names, mut lines) = (BTreeSet::new(), BTreeSet::new());
+    let mut names = BTreeSet::new();
+    let mut lines = BTreeSet::new();
     let mut is_new =
         |page: &Page| names.insert(page.name.clone()) && lines.insert(page.one_line.to_lowercase());
     pages.iter().filter(|page| is_new(page)).collect()
@@ -142,7 +143,9 @@ fn ranking(pages: &[&Page], asked: &[&Page], report: &mut Report) {
         index.insert(&signal(id_of("page", &page.name), &page.body), Box::default());
     }
     let known: BTreeSet<&str> = pages.iter().map(|page| page.name.as_str()).collect();
-    let (mut ndcg, mut first, mut among) = (Vec::new(), Vec::new(), Vec::new());
+    let mut ndcg = Vec::new();
+    let mut first = Vec::new();
+    let mut among = Vec::new();
     for page in asked {
         let own = id_of("page", &page.name);
         let also = page.see_also.iter().filter(|name| known.contains(name.as_str()));

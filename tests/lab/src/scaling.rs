@@ -117,17 +117,16 @@ fn alone(report: &mut Report, world: &World, [ours, central, isolated]: [&[Trace
 
 /// Adds the ratio of two mean regrets, with the error of a ratio of paired means.
 pub(super) fn ratio(report: &mut Report, name: &str, over: &[Trace], under: &[Trace]) {
-    let (over, under) = (regrets(over), regrets(under));
+    let over = regrets(over);
+    let under = regrets(under);
     ratio_of(report, name, &over, &under);
 }
 
 /// Adds the ratio of two means of paired values, with its error.
 pub(super) fn ratio_of(report: &mut Report, name: &str, over: &[f64], under: &[f64]) {
     let count = over.len() as f64;
-    let (top, bottom) = (
-        over.iter().sum::<f64>() / count,
-        under.iter().sum::<f64>() / count,
-    );
+    let top = over.iter().sum::<f64>() / count;
+    let bottom = under.iter().sum::<f64>() / count;
     let ratio = top / bottom;
     report.figure(name, ratio);
     let pairs = over.iter().zip(under);

@@ -52,7 +52,9 @@ fn key(signal: usize, scope: usize) -> CellKey {
 
 /// A run of one task: evidence of its signals and of its scope.
 fn task(
-    (writer, replica, now): (&mut Writer, &mut Replica, u64),
+    writer: &mut Writer,
+    replica: &mut Replica,
+    now: u64,
     chance: &mut Lots,
     (contexts, strategies): (usize, usize),
 ) -> Vec<Fact> {
@@ -152,7 +154,7 @@ fn load(nodes: usize, world: (usize, usize), seed: u64) -> (f64, f64) {
             network.run(at - passed);
             passed = at;
             network.write(node, |writer, replica, now| {
-                task((writer, replica, now), &mut chance, world)
+                task(writer, replica, now, &mut chance, world)
             });
         }
         network.run(1000 - passed);

@@ -16,7 +16,8 @@ impl World {
         let Some(node) = self.any_node() else { return };
         let longest_ms = self.dice.pick(&[1_500, 8_000]);
         let length_ms = self.dice.between(1, longest_ms);
-        let (state, until) = (&mut self.nodes[node], self.now + length_ms);
+        let state = &mut self.nodes[node];
+        let until = self.now + length_ms;
         match self.dice.index(6) {
             0 => {
                 state.is_running = false;
@@ -59,9 +60,11 @@ impl World {
         if let Some(node) = self.any_node() {
             self.nodes[node].kill = Some(version);
         }
-        let (length_ms, pause_ms) = (self.dice.between(500, 6_000), self.dice.between(3_000, 25_000));
+        let length_ms = self.dice.between(500, 6_000);
+        let pause_ms = self.dice.between(3_000, 25_000);
         self.after(length_ms, |world| {
-            (world.store.is_killed, world.oracle.kill) = (false, None);
+            world.store.is_killed = false;
+            world.oracle.kill = None;
             world.store.tables.touch(ControlSpace::Holds);
         });
         self.after(length_ms + pause_ms, Self::kill);

@@ -201,7 +201,8 @@ impl World {
     }
 
     fn send_request(&mut self, node: usize, run: Run) {
-        let (cost, takes_ms) = (self.dice.between(WORST / 2, WORST), self.dice.between(50, 1_500));
+        let cost = self.dice.between(WORST / 2, WORST);
+        let takes_ms = self.dice.between(50, 1_500);
         self.check_request(&run);
         self.after(takes_ms, move |world| world.oracle.billed -= WORST - cost);
         self.on_node(node, takes_ms, move |world| {

@@ -60,7 +60,8 @@ impl Node {
 
 impl World {
     pub(super) fn start_node(&mut self) {
-        let (node, lease_ms) = (self.nodes.len(), self.dice.pick(&[2_000, 2_000, 3_000, 5_000]));
+        let node = self.nodes.len();
+        let lease_ms = self.dice.pick(&[2_000, 2_000, 3_000, 5_000]);
         let id = NodeId::new(0, node as u128);
         let day = Limits {
             usd: Some(Usd(self.oracle.budget)),
@@ -156,7 +157,8 @@ impl World {
             self.nodes[node].is_running = false;
             return self.start_node();
         }
-        let (state, version) = (&mut self.nodes[node], control_version(polled));
+        let state = &mut self.nodes[node];
+        let version = control_version(polled);
         let is_confirmed = |kill: &mut u64| match self.bug {
             Some(Bug::KillAcknowledgedEarly) => state.applied >= *kill,
             _ => is_applied_everywhere(polled, *kill),
@@ -168,7 +170,9 @@ impl World {
         if version != state.applied && !std::mem::replace(&mut state.busy.applying, true) {
             let apply = move |world: &mut Self, is_killed| {
                 let state = &mut world.nodes[node];
-                (state.is_killed, state.applied, state.busy.applying) = (is_killed, version, false);
+                state.is_killed = is_killed;
+                state.applied = version;
+                state.busy.applying = false;
                 state.lease.on_applied(version);
             };
             self.insist(node, |world| world.store.is_killed, apply);
@@ -200,7 +204,8 @@ impl World {
             (version, account, usd(world.store.spent()))
         };
         self.insist(node, reading, move |world, (version, account, spent)| {
-            let (now, state) = (world.wall(node), &mut world.nodes[node]);
+            let now = world.wall(node);
+            let state = &mut world.nodes[node];
             let journals = state.chunk.needs_journals(&account, now).then_some([spent; 3]);
             let Some(row) = state.chunk.propose(account, journals, now) else {
                 state.busy.exchanging = false;

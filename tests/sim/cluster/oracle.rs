@@ -92,7 +92,8 @@ impl World {
             .iter()
             .position(|node| node.id == node_id)
             .expect("it has started");
-        let (renewed_at, troubled_until) = (self.nodes[node].renewed_at, self.nodes[node].troubled_until);
+        let renewed_at = self.nodes[node].renewed_at;
+        let troubled_until = self.nodes[node].troubled_until;
         // A poll before the fault may have been a read, so the fault may also have ended just before the last renewal.
         let had_fault = troubled_until.saturating_add(AFTERMATH_MS) > renewed_at;
         self.require(had_fault, "nobody is expired because of an outage", node);

@@ -116,10 +116,8 @@ impl World {
             epoch: run.head.epoch,
             at: Timestamp(0),
         };
-        let (hash, mut head) = (
-            chain(run.head.head, &header, format!("{entry:?}").as_bytes()),
-            run.head,
-        );
+        let hash = chain(run.head.head, &header, format!("{entry:?}").as_bytes());
+        let mut head = run.head;
         head.advance(&header, hash);
         let journal = self.store.journals.get_mut(&run.job_id)?;
         if journal.hashes.get(run.entries.len()) == Some(&hash) {

@@ -112,7 +112,8 @@ fn call_of(tool: &str, args: Value) -> ToolCall {
 impl World {
     pub(super) fn start_agent(&mut self, plan: &AgentPlan) -> Result<(), Breach> {
         self.started += 1;
-        let (no, key) = (self.started, plan.key);
+        let no = self.started;
+        let key = plan.key;
         let work = match &plan.task {
             AgentTask::Work(work) => work,
             AgentTask::Review(task) => {
@@ -177,8 +178,8 @@ impl World {
         if let (Some(tool), Some(args), Some(result)) =
             (&work.node.tool, work.made.get("args"), work.made.get("result"))
         {
-            let (args, undoes): (Value, Value) =
-                (read(&self.store, args.body)?, read(&self.store, result.body)?);
+            let args: Value = read(&self.store, args.body)?;
+            let undoes: Value = read(&self.store, result.body)?;
             return Ok(vec![call_of(
                 tool,
                 json!({"amount": args["amount"], "undoes": undoes}),
@@ -217,7 +218,8 @@ impl World {
 
     /// Reserves an agent's next step, or ends the agent.
     fn choose_step(&mut self, no: AgentNo) {
-        let (misbehaves, choice) = (self.strikes(self.scenario.mischief), self.dice.index(12));
+        let misbehaves = self.strikes(self.scenario.mischief);
+        let choice = self.dice.index(12);
         let agent = self.agent(no);
         let deviates = std::mem::take(&mut agent.is_fresh) && misbehaves && agent.mind == Mind::Program;
         let action = match (
@@ -338,11 +340,14 @@ impl World {
     }
 
     fn record_step(&mut self, no: AgentNo, outcome: Result<(), String>) {
-        let (agent, ok) = (self.agent(no), outcome.is_ok());
+        let agent = self.agent(no);
+        let ok = outcome.is_ok();
         let action = agent.action.take().expect("a step was reserved");
         let (kind, request) = match &action {
             Action::Reply(call) => {
-                let (model, counted, alias) = ("sim/chance".to_owned(), Counted::Provider, None);
+                let model = "sim/chance".to_owned();
+                let counted = Counted::Provider;
+                let alias = None;
                 (
                     StepKind::Model {
                         model,
@@ -353,7 +358,8 @@ impl World {
                 )
             }
             Action::Call(call) => {
-                let (call_id, tool) = (agent.call_id(call), call.tool.clone());
+                let call_id = agent.call_id(call);
+                let tool = call.tool.clone();
                 (StepKind::Tool { call_id, tool, ok }, blob_of(call))
             }
         };
@@ -371,7 +377,8 @@ impl World {
         });
         agent.past.push((action, ok));
         agent.seq += 1;
-        let (bodies, next) = (vec![request, answer], None);
+        let bodies = vec![request, answer];
+        let next = None;
         self.say(
             no,
             AgentEvent::StepTaken {
@@ -384,14 +391,10 @@ impl World {
     }
 
     fn post(&mut self, no: AgentNo) {
-        let (agent, shell) = (
-            &self.agents[&no],
-            self.shell.as_ref().expect("an agent has a lead"),
-        );
-        let (owner, body) = (
-            agent.key.task_id,
-            Blob::new(format!("work of agent {no}").into_bytes()),
-        );
+        let shell = self.shell.as_ref().expect("an agent has a lead");
+        let agent = &self.agents[&no];
+        let owner = agent.key.task_id;
+        let body = Blob::new(format!("work of agent {no}").into_bytes());
         let newest = shell.lead.job().tasks[&owner].versions.last();
         let version = Arc::new(ArtifactVersion {
             artifact_id: ArtifactId::derive(owner, "work"),
@@ -434,7 +437,8 @@ impl World {
         };
         self.occasions
             .note_if(agent.is_sending, "agent crashed with a write in flight");
-        let (delay_ms, detail) = (self.delay_ms(), "simulated".to_owned());
+        let delay_ms = self.delay_ms();
+        let detail = "simulated".to_owned();
         self.input_after(
             delay_ms,
             LeadInput::Crashed {
@@ -477,10 +481,8 @@ impl World {
     }
 
     fn report(&mut self, no: AgentNo, from: AgentKey, news: AgentEvent) {
-        let (delay_ms, input) = (
-            self.delay_ms(),
-            Box::new(LeadInput::Report(AgentReport { from, news })),
-        );
+        let delay_ms = self.delay_ms();
+        let input = Box::new(LeadInput::Report(AgentReport { from, news }));
         let lead = self.shell.as_ref().expect("an agent has a lead").no;
         self.schedule
             .send(Channel::ToLead(no), delay_ms, Event::Input(lead, input));

@@ -135,7 +135,8 @@ impl Case {
             once: None,
         });
         self.job.apply(&JobEvent::CallDecided { task_id, call });
-        (self.rule, self.state) = (rule, CallState::Waiting);
+        self.rule = rule;
+        self.state = CallState::Waiting;
         self.void_approvals();
     }
 

@@ -38,7 +38,8 @@ impl ChangingPolicy {
     /// Draws a policy that stops changing at `calm_at_ms`.
     pub(super) fn draw(dice: &mut Dice, calm_at_ms: u64) -> Self {
         let lasts_ms_max = dice.pick(&[1_500, 6_000, 100_000]);
-        let (mut versions, mut from_ms) = (Vec::new(), 0);
+        let mut versions = Vec::new();
+        let mut from_ms = 0;
         while from_ms < calm_at_ms {
             let next_ms = from_ms + dice.between(1, lasts_ms_max);
             let rule = format!("large-{}", versions.len());
@@ -71,10 +72,8 @@ impl ChangingPolicy {
     }
 
     pub(super) fn ruling_at(&self, at_ms: u64, effect: EffectClass, args: &Value) -> PolicyRuling {
-        let (version, amount) = (
-            self.version_at(at_ms),
-            args["amount"].as_u64().unwrap_or(u64::MAX),
-        );
+        let version = self.version_at(at_ms);
+        let amount = args["amount"].as_u64().unwrap_or(u64::MAX);
         if amount > version.deny_above {
             PolicyRuling::without_rule(Decision::Deny, "too large")
         } else if amount > version.ask_above {

@@ -96,7 +96,8 @@ fn draw_plan(dice: &mut Dice) -> Plan {
         let mut node = PlanNode::new(format!("n{index}"), kind);
         if kind == NodeKind::Tool {
             let tool = dice.pick(&WRITES);
-            (node.role, node.tool) = (Some(role_of_tool(tool)), Some(tool.to_owned()));
+            node.role = Some(role_of_tool(tool));
+            node.tool = Some(tool.to_owned());
         } else {
             node.role = Some(dice.pick(&["model", "program"]).to_owned());
             node.review = dice.one_in(2);

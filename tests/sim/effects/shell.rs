@@ -66,12 +66,13 @@ impl World {
         request: Option<JobRequest>,
     ) -> Result<(), Breach> {
         let epoch = self.take_lease();
-        let (job, seq) = (self.oracle.job.clone(), self.store.frames().len() as u64);
+        let job = self.oracle.job.clone();
+        let seq = self.store.frames().len() as u64;
         let rules: Arc<dyn Rules> = self.policy.clone();
         self.oracle.is_cancelled = false;
         self.shell = Some(Shell {
             no: self.started,
-            lead: Lead::with_bugs(job, seq, (Arc::clone(roles()), self.setup.bugs)).with_rules(rules),
+            lead: Lead::with_bugs(job, seq, Arc::clone(roles()), self.setup.bugs).with_rules(rules),
             epoch,
             began_ms: self.now_ms(),
             is_flush_armed: false,
@@ -91,7 +92,8 @@ impl World {
 
     /// Records an answer for a job without a lead, as a node does. A job that has not ended is left to be resumed.
     pub(super) fn note(&mut self, event: JobEvent, blob: Option<Blob>) -> Result<(), Breach> {
-        let (node_id, epoch) = (NodeId::new(1, 1), self.take_lease());
+        let node_id = NodeId::new(1, 1);
+        let epoch = self.take_lease();
         let paused = JobEvent::JobPaused {
             reason: ReasonCode::Interrupted,
             partial: None,
@@ -132,7 +134,8 @@ impl World {
             let Outcome::Appended { seq, .. } = answer.outcome else {
                 return Err(Breach::new("I7 fence", format!("the only lead got {answer:?}")));
             };
-            let (delay_ms, input) = (self.delay_ms(), Box::new(LeadInput::Appended { seq }));
+            let delay_ms = self.delay_ms();
+            let input = Box::new(LeadInput::Appended { seq });
             self.schedule.send(
                 Channel::FromStore(answer.lead),
                 delay_ms,
@@ -217,17 +220,21 @@ impl World {
                 self.append(shell.epoch, seq, &events, blobs);
             }
             LeadStep::ListInputs => {
-                let (documents, skipped) = (Vec::new(), Vec::new());
+                let documents = Vec::new();
+                let skipped = Vec::new();
                 let listed = Listed::of(&Listing { documents, skipped });
                 self.input_after(delay_ms, LeadInput::Listed { listed });
             }
             LeadStep::LoadTexts(_) => unreachable!("these jobs have no documents"),
             LeadStep::MakePlan(_) => {
-                let (plan, reasons) = (Some((self.scenario.plan.clone(), "sim".to_owned())), Vec::new());
+                let plan = Some((self.scenario.plan.clone(), "sim".to_owned()));
+                let reasons = Vec::new();
                 self.input_after(delay_ms, LeadInput::Templated { plan, reasons });
             }
             LeadStep::LookUp(lookup) => {
-                let (task_id, key, memo) = (lookup.task_id, None, None);
+                let task_id = lookup.task_id;
+                let key = None;
+                let memo = None;
                 self.input_after(delay_ms, LeadInput::MemoLookedUp { task_id, key, memo });
             }
             LeadStep::StartAgent(plan) => self.start_agent(&plan)?,

@@ -99,14 +99,16 @@ impl Fleet {
 
     /// Every run of a node counts once, and the signals are there that it has promised to keep.
     fn ensure_counted(&self, place: usize, process: &Process) -> Result<(), Breach> {
-        let (promises, replica) = (&self.promises, process.base.replica());
+        let promises = &self.promises;
+        let replica = process.base.replica();
         let mut runs = BTreeMap::new();
         for run in promises.runs.iter().filter(|run| run.place == place) {
             ensure(run.is_kept, "F2 count", || format!("{run:?} is not on record"))?;
             *runs.entry((run.tenant, run.signal)).or_insert(0_u32) += 1;
         }
         for ((tenant, signal), runs) in runs {
-            let (tenant, node) = (number_of(tenant), self.nodes[place].number);
+            let tenant = number_of(tenant);
+            let node = self.nodes[place].number;
             let key = CellKey {
                 signal,
                 scope: ScopeId::of(&scope()),

@@ -39,7 +39,8 @@ impl Fleet {
 
     /// Does what a membership asks for.
     pub(super) fn perform(&mut self, place: usize, actions: Vec<Action>) {
-        let (mono, is_liar) = (self.mono(), self.climate.is_liar(place));
+        let mono = self.mono();
+        let is_liar = self.climate.is_liar(place);
         let mut actions = VecDeque::from(actions);
         while let Some(action) = actions.pop_front() {
             let Some(process) = self.nodes[place].process.as_mut() else {
@@ -183,10 +184,12 @@ impl Fleet {
     pub(super) fn receive(
         &mut self,
         place: usize,
-        (link, from): (LinkId, u64),
+        link: LinkId,
+        from: u64,
         frame: Frame,
     ) -> Result<(), Breach> {
-        let (mono, wall) = (self.mono(), self.wall(place));
+        let mono = self.mono();
+        let wall = self.wall(place);
         let Some(process) = self.nodes[place].process.as_mut() else {
             return Ok(());
         };

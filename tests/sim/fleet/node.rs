@@ -149,7 +149,8 @@ impl Process {
     /// Starts over what the disk of its node holds. `mono` and `wall` are the times; `chance` is another one each time.
     pub(super) fn start(
         node: &Node,
-        (bug, climate): (Option<Bug>, &Climate),
+        bug: Option<Bug>,
+        climate: &Climate,
         (mono, wall): (Duration, u64),
         chance: u64,
     ) -> Self {
@@ -354,7 +355,8 @@ impl Process {
 
     /// What was being written is lost, because there is no room for it.
     pub(super) fn fail(&mut self) {
-        (self.writing, self.has_failed) = (None, true);
+        self.writing = None;
+        self.has_failed = true;
     }
 
     /// What was being written when the process has died.

@@ -49,7 +49,8 @@ impl Totals {
         let seeds = self.seeds + other.seeds;
         let longest = self.settled_ms_max.max(other.settled_ms_max);
         self.take(&other.sums);
-        (self.seeds, self.settled_ms_max) = (seeds, longest);
+        self.seeds = seeds;
+        self.settled_ms_max = longest;
     }
 
     fn print(&self, took: Duration) {
@@ -130,7 +131,8 @@ fn finds(bug: Bug) {
     let Some((seed, breach)) = found else {
         panic!("{bug:?} is not found within {BUG_SEEDS} seeds");
     };
-    let (seeds, time) = (seed + 1, clock.mono());
+    let seeds = seed + 1;
+    let time = clock.mono();
     eprintln!("{bug:?}: found after {seeds} seeds in {time:.1?}: {breach}");
 }
 

@@ -65,7 +65,8 @@ impl Fleet {
 
     /// The process of a node that has time for work.
     fn at_work(&mut self, place: usize) -> Option<&mut Process> {
-        let (now, node) = (self.now, &mut self.nodes[place]);
+        let now = self.now;
+        let node = &mut self.nodes[place];
         let is_there = node.paused_until <= now && self.revoked != Some(place);
         let process = node.process.as_mut().filter(|_| is_there);
         process.filter(|process| process.busy_until <= now && !process.has_failed)
@@ -74,7 +75,8 @@ impl Fleet {
     /// A person gives advice, for all nodes of a tenant or for this one alone. Some say the same, or nearly.
     fn advise(&mut self, place: usize) {
         let name = self.dice.pick(&self.nodes[place].tenants);
-        let (section, is_private) = (self.dice.between(0, 30), self.dice.one_in(6));
+        let section = self.dice.between(0, 30);
+        let is_private = self.dice.one_in(6);
         let (text, share) = if is_private {
             (
                 format!("Keep section {section} to node {place}."),
@@ -167,7 +169,8 @@ impl Fleet {
         if known.is_empty() {
             return;
         }
-        let (signal, wall) = (self.dice.pick(&known), self.wall(place));
+        let signal = self.dice.pick(&known);
+        let wall = self.wall(place);
         let Some(process) = self.at_work(place) else {
             return;
         };
@@ -182,7 +185,8 @@ impl Fleet {
 
     /// The operator revokes the last node, on the node with the authority. That is durable at once.
     fn revoke(&mut self) {
-        let (last, mono) = (self.nodes.len() - 1, self.mono());
+        let last = self.nodes.len() - 1;
+        let mono = self.mono();
         if self.revoked.is_some() || self.at_work(0).is_none() {
             return;
         }
@@ -213,7 +217,8 @@ impl Fleet {
 fn report(number: usize, run: &Run, wall: u64) -> RunReport {
     let job_id = JobId::new(1, number as u128);
     let task_id = TaskId::derive(job_id, "read", None);
-    let (receipt_id, at) = (ReceiptId::derive(task_id, "worker"), Timestamp(wall));
+    let receipt_id = ReceiptId::derive(task_id, "worker");
+    let at = Timestamp(wall);
     let exposure = Exposure {
         signal: run.signal,
         propensity_milli: 1_000,

@@ -72,7 +72,8 @@ fn script_of(role: &str, dice: &mut Dice) -> Vec<Option<ToolCall>> {
         if tool != "leader" && tool != "append_artifact" {
             args["wait_seconds"] = dice.pick(&[0.2, 600.0, 600.0]).into();
         }
-        let (call, tool) = (String::new(), tool.to_owned());
+        let call = String::new();
+        let tool = tool.to_owned();
         Some(ToolCall { call, tool, args })
     };
     match role {
@@ -254,11 +255,13 @@ impl World {
             .call()
             .map(|(call_id, ToolCall { tool, .. })| (StepKind::Tool { call_id, tool, ok }, TOOL_COST));
         let news = taken(
-            (agent.step_id(), agent.seq),
+            agent.step_id(),
+            agent.seq,
             called.unwrap_or_else(asked),
             blob_of(&agent.seq),
         );
-        (agent.seq, agent.is_asking) = (agent.seq + 1, false);
+        agent.seq = agent.seq + 1;
+        agent.is_asking = false;
         self.say(no, news);
     }
 
@@ -292,7 +295,8 @@ impl World {
 }
 
 fn posted(agent: &Agent, answer: &str) -> AgentEvent {
-    let (owner, body) = (agent.key.task_id, Blob::new(answer.as_bytes().to_vec()));
+    let owner = agent.key.task_id;
+    let body = Blob::new(answer.as_bytes().to_vec());
     let version = Arc::new(ArtifactVersion {
         artifact_id: ArtifactId::derive(owner, "work"),
         name: "work".to_owned(),
@@ -324,11 +328,7 @@ pub(super) fn asked() -> (StepKind, Amount) {
     (kind, model_call(TOKENS.1))
 }
 
-pub(super) fn taken(
-    (step_id, seq): (StepId, u32),
-    (kind, cost): (StepKind, Amount),
-    body: Blob,
-) -> AgentEvent {
+pub(super) fn taken(step_id: StepId, seq: u32, (kind, cost): (StepKind, Amount), body: Blob) -> AgentEvent {
     let step = Box::new(StepRecord {
         step_id,
         seq,
@@ -349,7 +349,8 @@ pub(super) fn taken(
 }
 
 pub(super) fn failed(reason: ReasonCode) -> AgentEvent {
-    let (detail, concerns_job) = (String::new(), false);
+    let detail = String::new();
+    let concerns_job = false;
     AgentEvent::Failed {
         failure: AgentFailure {
             reason,

@@ -166,7 +166,8 @@ impl Oracle {
     /// Checks a job that has ended, or has used up its budget.
     pub(super) fn concluded(mut self) -> Result<Self, Breach> {
         self.note_if(!self.job.status.is_terminal(), "job out of budget");
-        let (job, billed) = (&self.job, self.billed.values().sum::<u64>());
+        let job = &self.job;
+        let billed = self.billed.values().sum::<u64>();
         ensure(self.repeated.is_none(), REPLAYED, || {
             format!("{:?}", self.repeated)
         })?;

@@ -79,22 +79,22 @@ fn node(dice: &mut Dice, index: u64) -> Value {
     let judge = dice.pick(&[None, Some("picker")]);
     let mut node = match dice.index(16) {
         0..4 => {
-            let (n, select) = (
-                dice.between(2, 6),
-                dice.pick(&["first_valid", "check", "majority", "judge", "all"]),
-            );
+            let n = dice.between(2, 6);
+            let select = dice.pick(&["first_valid", "check", "majority", "judge", "all"]);
             let role = if select == "check" {
                 "checked"
             } else {
                 dice.pick(&["plain", "plain", "parent", WORKER_ROLE])
             };
-            let (wave, grace) = (dice.between(1, n), dice.pick(&["0s", "50ms", "30s"]));
+            let wave = dice.between(1, n);
+            let grace = dice.pick(&["0s", "50ms", "30s"]);
             let judge = judge.filter(|_| select == "judge");
             json!({ "role": role, "width": { "n": n, "select": select, "wave": wave, "grace": grace, "judge": judge } })
         }
         4..6 => {
             let with = &["checked", "plain"][..=dice.index(2)];
-            let (rounds, form) = (dice.between(1, 3), dice.pick(&["agents", "agents", "collapsed"]));
+            let rounds = dice.between(1, 3);
+            let form = dice.pick(&["agents", "agents", "collapsed"]);
             json!({ "role": "plain", "debate": { "with": with, "rounds": rounds, "form": form, "judge": judge } })
         }
         6 => json!({ "role": "parent" }),

@@ -61,7 +61,7 @@ impl World {
                 .map(|(_, child)| (&child.oracle.job, child.frames));
             let report = child
                 .filter(|(_, frames)| *frames > seen)
-                .map(|child| ChildReport::of(&order, child, true));
+                .map(|(child, seq)| ChildReport::of(&order, child, seq, true));
             let is_exhausted =
                 child.is_some_and(|(job, _)| matches!(job.reason, Some(ReasonCode::BudgetExhausted(_))));
             self.oracle.note_if(is_exhausted, "child out of budget");

@@ -163,7 +163,7 @@ impl World {
         let (request, _) = worker.reserved.remove(&step_id).expect("it was reserved");
         worker.recorded.insert(step_id);
         self.agents.get_mut(&no).expect("it runs").seq = seq + 1;
-        self.say(no, taken((step_id, seq), asked(), request));
+        self.say(no, taken(step_id, seq, asked(), request));
         self.continue_worker(no);
     }
 }

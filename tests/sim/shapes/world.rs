@@ -167,7 +167,8 @@ impl World {
         self.lead = Some(Lead::with_bugs(
             self.oracle.job.clone(),
             self.frames,
-            (Arc::clone(roles()), self.bugs),
+            Arc::clone(roles()),
+            self.bugs,
         ));
         self.feed(LeadInput::Begin {
             node_id: NodeId::new(1, 1),

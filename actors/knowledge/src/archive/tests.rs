@@ -149,10 +149,8 @@ impl TestNode {
 
     /// Returns the number of runs that the facts count in the scope of [`ask`].
     async fn runs(&self) -> u32 {
-        let (facts, scope) = (
-            self.facts().await,
-            anthill_signals::facts::fact::ScopeId::of(&ask(0).scope),
-        );
+        let facts = self.facts().await;
+        let scope = anthill_signals::facts::fact::ScopeId::of(&ask(0).scope);
         let runs = facts.iter().map(|fact| match fact {
             Fact::ScopeCell { scope: of, cell, .. } if *of == scope => (cell.slow.n + (1 << 15)) >> 16,
             _ => 0,
@@ -198,7 +196,8 @@ fn signals(facts: &[Fact]) -> BTreeSet<anthill_contracts::id::SignalId> {
 async fn an_empty_node_gets_the_signed_facts_but_no_private_or_erased_signal() {
     let archive = Arc::default();
     let one = empty(1, &archive).await;
-    let (first, second) = (one.run(1).await, one.run(2).await);
+    let first = one.run(1).await;
+    let second = one.run(2).await;
     let private = one.contribute(&first, Visibility::Private).await;
     let erased = one.contribute(&second, Visibility::Tenant).await;
     let tenant = TenantId::default();
@@ -237,7 +236,8 @@ async fn an_empty_node_gets_the_signed_facts_but_no_private_or_erased_signal() {
 #[tokio::test(start_paused = true)]
 async fn an_outcome_counts_once_on_whichever_node_reports_it() {
     let archive = Arc::default();
-    let (one, two) = (empty(1, &archive).await, empty(2, &archive).await);
+    let one = empty(1, &archive).await;
+    let two = empty(2, &archive).await;
     let counted = one.run(1).await;
     let open = one.handle.recall(ask(2)).await.expect("a receipt");
     kill(one.cell).await;
@@ -268,7 +268,8 @@ async fn an_outcome_counts_once_on_whichever_node_reports_it() {
 #[tokio::test(start_paused = true)]
 async fn a_node_that_loses_the_race_for_an_outcome_stores_nothing_of_it() {
     let archive = Arc::default();
-    let (one, two) = (empty(1, &archive).await, empty(2, &archive).await);
+    let one = empty(1, &archive).await;
+    let two = empty(2, &archive).await;
     let receipt = one.handle.recall(ask(1)).await.expect("a receipt");
     two.handle
         .conclude(conclusion(&receipt))
@@ -290,7 +291,8 @@ async fn a_node_that_loses_the_race_for_an_outcome_stores_nothing_of_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_withdrawal_that_reached_only_the_archive_is_not_subtracted_again() {
-    let (archive, version) = (Arc::default(), Digest::of(b"bad"));
+    let archive = Arc::default();
+    let version = Digest::of(b"bad");
     let one = empty(1, &archive).await;
     one.run(1).await;
     let receipt = one.handle.recall(ask(2)).await.expect("a receipt");

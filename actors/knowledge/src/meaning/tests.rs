@@ -235,7 +235,8 @@ async fn a_text_that_is_always_refused_holds_up_no_other() {
 fn no_more_embeddings_are_kept_than_the_bound_allows() {
     let mut base = base(vec![says(ADVICE), says(TASK)]);
     let wanted = base.without_vector(usize::MAX, None);
-    let (mut ledger, embedder) = (Ledger::default(), Scripted::default());
+    let mut ledger = Ledger::default();
+    let embedder = Scripted::default();
     let mut embedding = Embedding::with(BTreeMap::new());
     embedding.rows = KEPT_MAX - 1;
     let mut place = Place {

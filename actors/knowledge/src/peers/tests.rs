@@ -25,10 +25,10 @@ struct Node {
 impl Node {
     /// A node of a fleet that works for no tenant yet.
     async fn start(nodes: &Nodes, number: u64) -> Self {
-        Self::start_with(Some(exchange_with(nodes, number)), (nodes, number)).await
+        Self::start_with(Some(exchange_with(nodes, number)), nodes, number).await
     }
 
-    async fn start_with(exchange: Option<ExchangeArguments>, (nodes, number): (&Nodes, u64)) -> Self {
+    async fn start_with(exchange: Option<ExchangeArguments>, nodes: &Nodes, number: u64) -> Self {
         let store = Arc::new(MemoryKnowledge::default());
         let arguments = KnowledgeArguments {
             builtins: ["lead", "centrality", "frequency"].map(builtin).into(),
@@ -77,7 +77,8 @@ impl Node {
 #[tokio::test(start_paused = true)]
 async fn a_node_hears_at_once_what_is_learned_for_its_tenants() {
     let nodes = Nodes::default();
-    let (one, other) = (Node::start(&nodes, 1).await, Node::start(&nodes, 2).await);
+    let one = Node::start(&nodes, 1).await;
+    let other = Node::start(&nodes, 2).await;
     one.learn(0..5).await;
     let mut cards = one.handle.card();
     let works = cards.wait_for(|card| !card.tenants.is_empty()).await;
@@ -105,7 +106,7 @@ async fn a_node_hears_at_once_what_is_learned_for_its_tenants() {
 async fn a_node_comes_to_a_fleet_while_it_works() {
     let nodes = Nodes::default();
     let one = Node::start(&nodes, 1).await;
-    let late = Node::start_with(None, (&nodes, 2)).await;
+    let late = Node::start_with(None, &nodes, 2).await;
     one.learn(0..5).await;
     late.handle.begin_exchange(exchange_with(&nodes, 2));
     late.handle.work_for(&[TenantId::default()]);

@@ -36,10 +36,8 @@ fn bytes_of_jobs(signals: u32) -> u64 {
     };
     let run_job = async |number: u32| {
         let request = ask(number);
-        let (job_id, cut) = (
-            request.job_id,
-            handle.cut(request.job_id).await.expect("a snapshot"),
-        );
+        let job_id = request.job_id;
+        let cut = handle.cut(request.job_id).await.expect("a snapshot");
         // Something is learned between the job's start and its task, as on a busy node.
         contribute(signals + number).await;
         let receipt = handle
@@ -70,7 +68,8 @@ fn bytes_of_jobs(signals: u32) -> u64 {
 
 #[test]
 fn a_job_allocates_no_more_beside_unrelated_signals() {
-    let (without, with) = (bytes_of_jobs(0), bytes_of_jobs(2_000));
+    let without = bytes_of_jobs(0);
+    let with = bytes_of_jobs(2_000);
     assert!(without > 100_000, "only {without} bytes were counted");
     assert!(
         with < without * 3 / 2,

@@ -8,9 +8,11 @@ use super::*;
 /// These bytes as a program before [`codec::WIDE`] wrote them, for which a tenant was the last part of its number.
 fn older(bytes: &[u8]) -> Vec<u8> {
     let full = Origin::tenant_number(&TenantId::default()).to_be_bytes();
-    let (short, as_value) = (&full[12..], [&[0xc4, 16], full.as_slice()].concat());
+    let short = &full[12..];
+    let as_value = [&[0xc4, 16], full.as_slice()].concat();
     let replace = |bytes: &[u8], from: &[u8], to: &[u8]| {
-        let (mut out, mut rest) = (Vec::new(), bytes);
+        let mut out = Vec::new();
+        let mut rest = bytes;
         while let Some(at) = rest.windows(from.len()).position(|part| part == from) {
             out.extend_from_slice(&rest[..at]);
             out.extend_from_slice(to);

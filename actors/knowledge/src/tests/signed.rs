@@ -19,11 +19,12 @@ fn peer(node: u64) -> PeerCard {
 /// A node over a store, linked to one other.
 async fn node(
     nodes: &Nodes,
-    (number, other): (u64, u64),
+    number: u64,
+    other: u64,
     store: &Arc<impl KnowledgeStore + 'static>,
 ) -> (KnowledgeHandle, ActorCell) {
     let (handle, cell) = alone(number, store).await;
-    link(nodes, (number, other), &handle);
+    link(nodes, number, other, &handle);
     (handle, cell)
 }
 
@@ -38,7 +39,7 @@ async fn alone(number: u64, store: &Arc<impl KnowledgeStore + 'static>) -> (Know
 }
 
 /// Links a node with another one.
-fn link(nodes: &Nodes, (number, other): (u64, u64), handle: &KnowledgeHandle) {
+fn link(nodes: &Nodes, number: u64, other: u64, handle: &KnowledgeHandle) {
     handle.begin_exchange(exchange_with(nodes, number));
     handle.connected(peer(other));
     let mut known = nodes.lock().expect("no test panics with it");
@@ -87,10 +88,11 @@ fn advice() -> Contribution {
 
 #[tokio::test(start_paused = true)]
 async fn a_relay_that_has_started_anew_proves_what_others_have_written() {
-    let (recorded, nodes) = (Recorded::begin(), Nodes::default());
+    let recorded = Recorded::begin();
+    let nodes = Nodes::default();
     let [written, relayed, read] = [(); 3].map(|()| Arc::new(MemoryKnowledge::default()));
-    let (writer, first) = node(&nodes, (1, 2), &written).await;
-    let (_, second) = node(&nodes, (2, 1), &relayed).await;
+    let (writer, first) = node(&nodes, 1, 2, &written).await;
+    let (_, second) = node(&nodes, 2, 1, &relayed).await;
     writer.contribute(advice()).await.expect("it is fine");
     wait_equal(&relayed, &written).await;
     // That is no message.
@@ -100,8 +102,8 @@ async fn a_relay_that_has_started_anew_proves_what_others_have_written() {
     kill(first).await;
     kill(second).await;
     // The writer stays away.
-    let _relay = node(&nodes, (2, 3), &relayed).await;
-    let _reader = node(&nodes, (3, 2), &read).await;
+    let _relay = node(&nodes, 2, 3, &relayed).await;
+    let _reader = node(&nodes, 3, 2, &read).await;
     wait_equal(&read, &written).await;
 }
 
@@ -109,9 +111,10 @@ async fn a_relay_that_has_started_anew_proves_what_others_have_written() {
 #[tokio::test(start_paused = true)]
 async fn what_the_disk_has_not_taken_is_told_to_no_other_node() {
     let nodes = Nodes::default();
-    let (full, read) = (Arc::new(Filling::default()), Arc::new(MemoryKnowledge::default()));
-    let (writer, _) = node(&nodes, (1, 2), &full).await;
-    let _reader = node(&nodes, (2, 1), &read).await;
+    let full = Arc::new(Filling::default());
+    let read = Arc::new(MemoryKnowledge::default());
+    let (writer, _) = node(&nodes, 1, 2, &full).await;
+    let _reader = node(&nodes, 2, 1, &read).await;
     full.is_full.store(true, Ordering::SeqCst);
     let told = writer.contribute(advice()).await;
     assert!(matches!(told, Err(KnowledgeError::NotKept { .. })), "{told:?}");
@@ -124,13 +127,14 @@ async fn what_the_disk_has_not_taken_is_told_to_no_other_node() {
 #[tokio::test(start_paused = true)]
 async fn what_was_written_before_there_were_other_nodes_waits_for_the_disk_as_well() {
     let nodes = Nodes::default();
-    let (stuck, read) = (Arc::new(Filling::default()), Arc::new(MemoryKnowledge::default()));
+    let stuck = Arc::new(Filling::default());
+    let read = Arc::new(MemoryKnowledge::default());
     let (writer, _) = alone(1, &stuck).await;
-    let _reader = node(&nodes, (2, 1), &read).await;
+    let _reader = node(&nodes, 2, 1, &read).await;
     stuck.is_stuck.store(true, Ordering::SeqCst);
     let listening = async {
         tokio::time::sleep(Duration::from_secs(1)).await;
-        link(&nodes, (1, 2), &writer);
+        link(&nodes, 1, 2, &writer);
         tokio::time::sleep(Duration::from_secs(10)).await;
         facts(&read).await
     };

@@ -170,7 +170,8 @@ fn hard(length: usize) -> Vec<String> {
 fn twice_the_text_is_at_most_two_and_a_half_times_the_work() {
     let size = extent(20_000, 40_000);
     for (small, large) in hard(size).iter().zip(hard(2 * size)) {
-        let (once, twice) = (objects(small).work, objects(&large).work);
+        let once = objects(small).work;
+        let twice = objects(&large).work;
         assert!(twice * 2 <= once * 5, "{once} -> {twice}: {small:.60}");
     }
 }

@@ -39,7 +39,8 @@ fn board(versions: &[Arc<ArtifactVersion>]) -> Board {
 
 #[test]
 fn versions_form_a_chain() {
-    let (first, second) = (version(0, 1, None, b"one"), version(0, 2, Some(b"one"), b"two"));
+    let first = version(0, 1, None, b"one");
+    let second = version(0, 2, Some(b"one"), b"two");
     let mut board = Board::default();
     for version in [&first, &second] {
         assert_eq!(board.post(version), Ok(Arc::clone(version)));

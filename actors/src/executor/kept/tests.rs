@@ -8,7 +8,8 @@ use super::*;
 async fn a_result_is_kept_up_to_the_bound() {
     let whole = usize::try_from(KEPT_BYTES_MAX).expect("it fits into memory") - ENTRY_BYTES;
     for (bytes, expected) in [(whole, 1), (whole + 1, 2)] {
-        let (kept, calls) = (KeptResults::new(), AtomicUsize::new(0));
+        let kept = KeptResults::new();
+        let calls = AtomicUsize::new(0);
         for _ in 0..2 {
             let call = async {
                 calls.fetch_add(1, Ordering::SeqCst);

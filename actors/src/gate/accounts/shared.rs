@@ -218,15 +218,14 @@ impl Chunks {
             if self.with(whose.clone(), |chunk, _| chunk.needs_journals(&account, now)) {
                 journals = count.as_ref().and_then(|count| count.carried_to(&account, now));
                 if journals.is_none() {
-                    let (account, sums) = (account.clone(), self.sums(whose.as_ref(), now).await?);
-                    (journals, count) = (
-                        Some(sums),
-                        Some(Count {
-                            account,
-                            at: now,
-                            sums,
-                        }),
-                    );
+                    let account = account.clone();
+                    let sums = self.sums(whose.as_ref(), now).await?;
+                    journals = Some(sums);
+                    count = Some(Count {
+                        account,
+                        at: now,
+                        sums,
+                    });
                 }
             }
             let Some(account) = self.with(whose.clone(), |chunk, _| chunk.propose(account, journals, now))
@@ -260,7 +259,8 @@ impl Chunks {
             warn!(%error, name, "cannot read a budget account; rebuilding it from the journals");
             Account::default()
         });
-        let (node_id, mut others) = (self.store.node_id, account.holders());
+        let node_id = self.store.node_id;
+        let mut others = account.holders();
         others.retain(|holder| *holder != node_id);
         if !others.is_empty() {
             // A list from before the row was read could lack a node that has just joined.

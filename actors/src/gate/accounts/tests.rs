@@ -46,7 +46,8 @@ struct Bed {
 }
 
 fn bed() -> Bed {
-    let (folder, clock) = (tempfile::tempdir().expect("a folder"), Arc::new(Hand::default()));
+    let folder = tempfile::tempdir().expect("a folder");
+    let clock = Arc::new(Hand::default());
     let store = SqliteStore::open(folder.path(), Arc::clone(&clock) as _, StoreOptions::default());
     let tenant = |name: &str| name.parse().expect("a tenant");
     Bed {
@@ -98,7 +99,7 @@ async fn draw<'a>(
         priced: true,
         floor: None,
     };
-    accounts.draw(tenant, (&ModelName::default(), worst)).await
+    accounts.draw(tenant, &ModelName::default(), worst).await
 }
 
 /// Refused, for a reason with these words.
@@ -211,9 +212,9 @@ async fn all_tenants_share_the_common_budget() {
         floor: None,
     };
     let model = ModelName::default();
-    let drawn = accounts.draw(&bed.acme, (&model, worst)).await;
+    let drawn = accounts.draw(&bed.acme, &model, worst).await;
     drawn.expect("it fits").settle(worst.amount, Amount::ZERO);
-    let refused = accounts.draw(&bed.shop, (&model, worst)).await;
+    let refused = accounts.draw(&bed.shop, &model, worst).await;
     // What others have spent is not told.
     check_refused(
         refused,
@@ -226,15 +227,16 @@ async fn all_tenants_share_the_common_budget() {
 #[tokio::test]
 async fn only_what_dollars_limit_needs_a_price() {
     let bed = bed();
-    let (accounts, model) = (bed.accounts(10), ModelName::default());
+    let accounts = bed.accounts(10);
+    let model = ModelName::default();
     let worst = WorstCase {
         amount: Amount::ZERO,
         priced: false,
         floor: None,
     };
-    let free = accounts.draw(&bed.shop, (&model, worst)).await;
+    let free = accounts.draw(&bed.shop, &model, worst).await;
     free.expect("it has no budget");
-    check_refused(accounts.draw(&bed.acme, (&model, worst)).await, "`models.prices`");
+    check_refused(accounts.draw(&bed.acme, &model, worst).await, "`models.prices`");
 }
 
 /// The job of an earlier process.
@@ -253,7 +255,8 @@ async fn what_a_call_may_have_cost_whose_end_is_not_on_record_counts() {
     let bed = bed();
     let task_id = TaskId::derive(JOB, "read", None);
     let step_id = StepId::derive(task_id, 0);
-    let (amount, cost) = (usd(3), usd(3));
+    let amount = usd(3);
+    let cost = usd(3);
     let reserved = || JobEvent::BudgetReserved {
         task_id,
         step_id,
@@ -312,7 +315,8 @@ async fn what_earlier_processes_have_spent_counts() {
 
 #[tokio::test]
 async fn nodes_share_a_budget_and_take_over_the_chunk_of_a_departed_one() {
-    let (bed, folder) = (bed(), tempfile::tempdir().expect("a folder"));
+    let bed = bed();
+    let folder = tempfile::tempdir().expect("a folder");
     let control = Arc::new(ControlDb::open(folder.path()).expect("it opens"));
     let coordinator = Arc::new(MemoryCoordinator::default());
     let ids = [1, 2].map(|number| NodeId::new(0, number));

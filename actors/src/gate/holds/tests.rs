@@ -37,7 +37,8 @@ fn hold(scope: &str, of: Option<&str>) -> Hold {
 
 #[test]
 fn a_hold_means_its_scope_within_its_tenant() {
-    let (fetch, openai) = (Some(Callee::Tool("fetch")), Some(Callee::Provider("openai")));
+    let fetch = Some(Callee::Tool("fetch"));
+    let openai = Some(Callee::Provider("openai"));
     let check = |(scope, of), callee, expected| {
         let told = format!("{scope} of {of:?}, {callee:?}");
         assert_eq!(covers(&hold(scope, of), &reader(), callee), expected, "{told}");
@@ -75,7 +76,9 @@ fn a_hold_means_its_scope_within_its_tenant() {
 
 #[tokio::test]
 async fn what_is_held_back_may_end_and_begins_no_more() {
-    let (holds, reader, fetch) = (Holds::default(), reader(), Some(Callee::Tool("fetch")));
+    let holds = Holds::default();
+    let reader = reader();
+    let fetch = Some(Callee::Tool("fetch"));
     assert_eq!(holds.check(&reader, fetch), Ok(()));
     let paused = hold("tenant:acme", None);
     holds.set(paused.clone());
@@ -103,7 +106,8 @@ async fn what_is_held_back_may_end_and_begins_no_more() {
 #[tokio::test]
 async fn a_call_under_way_hears_of_every_cut() {
     let reader = reader();
-    let (own, other) = (hold("tool:fetch", Some("acme")), hold("all", Some("shop")));
+    let own = hold("tool:fetch", Some("acme"));
+    let other = hold("all", Some("shop"));
     for cuts in [[&own, &other], [&other, &own]] {
         let holds = Holds::default();
         let calling = holds.unless_cut_off(&reader, Some(Callee::Tool("fetch")), pending::<()>());

@@ -40,7 +40,8 @@ fn turns(limits: TurnLimits) -> Turns {
 #[tokio::test]
 async fn agents_that_give_up_hold_up_no_other_one() {
     let turns = turns(limits(1, &[]));
-    let (loud, quiet) = (origin("loud"), origin("quiet"));
+    let loud = origin("loud");
+    let quiet = origin("quiet");
     let first = turns.agent(&loud).now_or_never().expect("a place is free");
     let mut waiting: Vec<_> = (0..3).map(|_| Box::pin(turns.agent(&loud))).collect();
     waiting.push(Box::pin(turns.agent(&quiet)));
@@ -120,7 +121,8 @@ async fn budget_that_is_set_aside_gets_no_agent_past_a_limit() {
 #[tokio::test]
 async fn agents_that_wait_for_none_at_work_are_noticed() {
     let turns = turns(limits(1, &[]));
-    let (loud, quiet) = (origin("loud"), origin("quiet"));
+    let loud = origin("loud");
+    let quiet = origin("quiet");
     let first = turns.agent(&loud).now_or_never().expect("a place is free");
     let mut second = Box::pin(turns.agent(&quiet));
     assert!(second.as_mut().now_or_never().is_none());
@@ -137,8 +139,10 @@ async fn agents_that_wait_for_none_at_work_are_noticed() {
 #[tokio::test]
 async fn calls_wait_for_their_callee_alone() {
     let turns = turns(limits(1, &[("provider:slow", 1)]));
-    let (loud, quiet) = (origin("loud"), origin("quiet"));
-    let (slow, fetch) = (Callee::Provider("slow"), Callee::Tool("fetch"));
+    let loud = origin("loud");
+    let quiet = origin("quiet");
+    let slow = Callee::Provider("slow");
+    let fetch = Callee::Tool("fetch");
     let agent = turns.agent(&loud).now_or_never().expect("a place is free");
     let call = turns
         .call(&loud, slow)
@@ -161,14 +165,15 @@ async fn calls_wait_for_their_callee_alone() {
 #[tokio::test]
 async fn the_next_request_to_a_model_is_that_of_a_tenant_with_fewer_under_way() {
     let turns = turns(limits(1, &[("provider:far", 8)]));
-    let (loud, quiet) = (origin("loud"), origin("quiet"));
+    let loud = origin("loud");
+    let quiet = origin("quiet");
     let model = "far/m".parse().expect("a name");
-    let first = turns.next((&loud, 3), &model).now_or_never();
+    let first = turns.next(&loud, 3, &model).now_or_never();
     let under_way = turns.place(&loud, &model).now_or_never();
     assert!(first.is_some() && under_way.is_some());
     drop(first);
-    let second = turns.next((&quiet, 3), &model).now_or_never();
-    let mut waiting = [&loud, &quiet].map(|origin| Box::pin(turns.next((origin, 3), &model)));
+    let second = turns.next(&quiet, 3, &model).now_or_never();
+    let mut waiting = [&loud, &quiet].map(|origin| Box::pin(turns.next(origin, 3, &model)));
     for request in &mut waiting {
         assert!(request.as_mut().now_or_never().is_none(), "another one is next");
     }
@@ -182,7 +187,7 @@ fn models_to_which_no_request_goes_are_forgotten() {
     let turns = turns(limits(1, &[]));
     for number in 0..9 {
         let model = format!("far/{number}").parse().expect("a name");
-        let next = turns.next((&origin("quiet"), 3), &model).now_or_never();
+        let next = turns.next(&origin("quiet"), 3, &model).now_or_never();
         assert!(next.is_some());
     }
     assert_eq!(turns.lines().by_model.len(), 1);
@@ -195,7 +200,8 @@ async fn places_are_neither_lost_nor_held_twice() {
     let working = Arc::new(AtomicUsize::new(0));
     let mut agents = JoinSet::new();
     for number in 0..2_000 {
-        let (turns, working) = (Arc::clone(&turns), Arc::clone(&working));
+        let turns = Arc::clone(&turns);
+        let working = Arc::clone(&working);
         agents.spawn(async move {
             let origin = origin(["loud", "quiet"][number % 2]);
             let patience = async {

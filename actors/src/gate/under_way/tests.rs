@@ -7,7 +7,8 @@ use super::*;
 #[test]
 fn a_job_only_waits_while_none_of_its_agents_is_at_work() {
     let under_way = Arc::new(UnderWay::new(Arc::new(SystemClock::new())));
-    let (job_id, model) = (JobId::new(1, 1), "far/m".parse().expect("a name"));
+    let job_id = JobId::new(1, 1);
+    let model = "far/m".parse().expect("a name");
     let check = |expected: bool, why: &str| assert_eq!(under_way.only_waits(job_id), expected, "{why}");
     check(false, "it has no agent");
     let agents = [Activity::Agent, Activity::Agent].map(|agent| under_way.begin(job_id, agent));

@@ -81,7 +81,7 @@ fn another_round_is_given_what_the_last_one_has_made() {
     let taken = expanded.iter().map(|node| node.id.clone()).collect();
     let node = expanded.node("trip").expect("it is there");
     let earlier = node.deps.last().cloned();
-    let (added, waiting) = another_round(node, &trip(), (taken, earlier)).expect("a round");
+    let (added, waiting) = another_round(node, &trip(), taken, earlier).expect("a round");
     let added: Plan = added.into_iter().collect();
     assert_eq!(
         shown(&added),

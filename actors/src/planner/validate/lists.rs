@@ -41,7 +41,8 @@ impl<'a> Check<'a> {
     }
 
     fn over(&mut self, node: &PlanNode, over: &str) {
-        let (id, list) = (quoted(&node.id), quoted(over));
+        let id = quoted(&node.id);
+        let list = quoted(over);
         if !node.deps.iter().any(|dep| dep == over) {
             self.refuse(format!("{id} maps over {list}, which is not among its deps"));
         }
@@ -82,7 +83,8 @@ impl<'a> Check<'a> {
             return;
         }
         if let Some(flaw) = self.flaw_of_output(maker, at, "array") {
-            let (id, maker) = (quoted(&node.id), quoted(&maker.id));
+            let id = quoted(&node.id);
+            let maker = quoted(&maker.id);
             self.refuse(format!(
                 "{id} maps over a list that {maker} does not produce: {flaw}"
             ));
@@ -92,7 +94,8 @@ impl<'a> Check<'a> {
     fn pointer(&mut self, node: &PlanNode, at: &str) -> bool {
         let is_pointer = at.is_empty() || at.starts_with('/');
         if !is_pointer {
-            let (id, at) = (quoted(&node.id), quoted(at));
+            let id = quoted(&node.id);
+            let at = quoted(at);
             self.refuse_with(
                 "start it with `/`, such as `/cities`",
                 format!("{id} has the invalid path {at}: expected a JSON pointer, which starts with `/`"),
@@ -237,7 +240,8 @@ impl<'a> Check<'a> {
     /// What a node asks of another one's output before it begins.
     pub(super) fn condition(&mut self, node: &PlanNode) {
         let Some(when) = &node.when else { return };
-        let (id, of) = (quoted(&node.id), quoted(&when.of));
+        let id = quoted(&node.id);
+        let of = quoted(&when.of);
         if when.comparisons() != 1 {
             self.refuse(format!(
                 "the condition of {id} must have exactly one of `is`, `not`, `above` and `below`"
@@ -301,7 +305,8 @@ impl<'a> Check<'a> {
         };
         let Some(tool) = self.roles.tool(name) else {
             let known: Vec<&str> = self.roles.callable().map(|tool| tool.name.as_str()).collect();
-            let (name, hint) = (quoted(name), hint(name, &known));
+            let hint = hint(name, &known);
+            let name = quoted(name);
             return self.refuse(format!(
                 "{id} calls {name}, which neither the bundle nor anthill has{hint}"
             ));
@@ -318,7 +323,8 @@ impl<'a> Check<'a> {
         for (argument, source) in &node.take {
             let wanted = calls::kind_of(tool, argument);
             if let Some(flaw) = self.flaw_of_source(node, ArgumentSource::read(source), wanted) {
-                let (argument, source) = (quoted(argument), quoted(source));
+                let argument = quoted(argument);
+                let source = quoted(source);
                 self.refuse_with(
                     "use `NODE#/POINTER` with one of its deps, or `params#/POINTER`",
                     format!("{id} takes {argument} from {source}: {flaw}"),

@@ -18,7 +18,7 @@ fn reasons(plan: &Plan) -> Vec<String> {
         shape: Shape::Plan,
         ..spec()
     };
-    PlanFlaw::reasons(&validate(plan, &spec, (roles(), 3)))
+    PlanFlaw::reasons(&validate(plan, &spec, roles(), 3))
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn a_proposal_needs_something_to_change_and_a_review() {
             shape: Shape::Plan,
             ..spec()
         };
-        let reasons = PlanFlaw::reasons(&validate(&plan, &spec, (&roles, 3)));
+        let reasons = PlanFlaw::reasons(&validate(&plan, &spec, &roles, 3));
         assert_eq!(reasons.len(), usize::from(expected.is_some()), "{reasons:?}");
         if let Some(expected) = expected {
             assert!(reasons[0].starts_with(expected), "{reasons:?}");

@@ -7,7 +7,8 @@ use crate::testing::roles;
 fn versions_of_a_model_are_one_family_and_several_classes() {
     let role = |name: &str| roles().get(name).expect("the bundle has the role");
     let of = |text: &str| bundle_class(&text.parse().expect("a model"), role("reader"), &[]);
-    let (old, new) = (of("openai/gpt-4o"), of("openai/gpt-5"));
+    let old = of("openai/gpt-4o");
+    let new = of("openai/gpt-5");
     assert_eq!(old.family, new.family);
     assert_ne!(old.exact, new.exact);
     assert_ne!(old.family, of("local/gpt-4o").family);

@@ -11,7 +11,8 @@ use super::*;
 /// The turns of the first step of a job, and what is set when its lead has put on record that it is asked. Each time that the
 /// lead is told, `told` gets a permit.
 fn turns_of_step(turns: Arc<dyn RequestTurns>, told: &Arc<Semaphore>) -> (TurnsOfStep, Arc<SetOnce<()>>) {
-    let (told, recorded) = (Arc::clone(told), Arc::new(SetOnce::new()));
+    let told = Arc::clone(told);
+    let recorded = Arc::new(SetOnce::new());
     let step = Step {
         is_for_row: false,
         retry: Retry::default(),

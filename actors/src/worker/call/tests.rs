@@ -27,7 +27,7 @@ fn check(take: Value, expected: Result<Value, &str>) {
         ("read".to_owned(), json!({ "lines": [1, 2] })),
         ("note".to_owned(), json!("late")),
     ]);
-    let found = arguments((&node, &tool()), &made, &json!({ "year": 2024 }));
+    let found = arguments(&node, &tool(), &made, &json!({ "year": 2024 }));
     assert_eq!(found.map(Value::Object), expected.map_err(str::to_owned));
 }
 

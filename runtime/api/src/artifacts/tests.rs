@@ -92,7 +92,8 @@ async fn compared_with_itself(bytes: usize) -> Result<Response, Problem> {
         body: Blob::new(vec![b'x'; bytes]),
         ..OneJob::new(1, 1)
     };
-    let (job_id, digest) = (job.row.job_id, job.body.digest());
+    let job_id = job.row.job_id;
+    let digest = job.body.digest();
     let at = InPath(BodyPath { job_id, digest });
     diff(Arc::new(job).session(), at, InQuery(DiffQuery { from: digest })).await
 }
@@ -112,7 +113,7 @@ async fn bodies_are_compared_up_to_the_bound() {
 #[test]
 fn what_differs_is_told_by_lines() {
     let [older, newer] = ["one\ntwo\n", "one\nthree\n"].map(|text| Blob::new(text.as_bytes()));
-    let told = compared((older.digest(), &older), (newer.digest(), &newer));
+    let told = compared(older.digest(), &older, newer.digest(), &newer);
     let expected = format!(
         "--- {}\n+++ {}\n@@ -1,2 +1,2 @@\n one\n-two\n+three\n",
         older.digest(),

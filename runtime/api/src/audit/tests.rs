@@ -13,7 +13,8 @@ async fn a_report_that_takes_long_is_one_that_a_client_waits_for() {
             behind,
             ..OneJob::new(1, 1)
         };
-        let (room, all) = (Arc::new(Shares::new(1)), InQuery(WalkQuery::default()));
+        let room = Arc::new(Shares::new(1));
+        let all = InQuery(WalkQuery::default());
         let answer = verify(room, Arc::new(job).session(), all).await;
         let answered = Answered::of(answer.expect("it is sound")).await;
         assert_eq!(answered.status, StatusCode::OK);

@@ -23,7 +23,8 @@ async fn send(route: (&str, &str), body: &str) -> Answered {
 
 /// Returns the positions of the calls on each page of a list.
 async fn pages(list: &str) -> Value {
-    let (mut pages, mut path) = (Vec::new(), list.to_owned());
+    let mut pages = Vec::new();
+    let mut path = list.to_owned();
     loop {
         let page = send(("GET", &path), "").await.json();
         let rows = page["rows"].as_array().expect("a list");

@@ -183,7 +183,8 @@ impl Exchange {
         rows_max: usize,
         page: impl Fn(Option<&str>, u32) -> Result<RequestBuilder, UserError> + Send,
     ) -> Result<Vec<T>, UserError> {
-        let (mut rows, mut next) = (Vec::new(), None::<String>);
+        let mut rows = Vec::new();
+        let mut next = None::<String>;
         while rows.len() < rows_max {
             let limit = (rows_max - rows.len()).min(PAGE_ROWS_MAX);
             let limit = u32::try_from(limit).unwrap_or(u32::MAX);

@@ -76,7 +76,8 @@ impl Jobs {
     /// Rows at these positions of a list of a job.
     async fn rows_at<T: DeserializeOwned>(
         &self,
-        (job_id, list): (JobId, &str),
+        job_id: JobId,
+        list: &str,
         positions: Range<u64>,
     ) -> Result<Vec<T>, UserError> {
         let rows_max = positions.end.saturating_sub(positions.start);
@@ -204,15 +205,15 @@ impl JobReads for Jobs {
     }
 
     fn tasks_at(&self, job_id: JobId, positions: Range<u64>) -> Answer<'_, Vec<TaskRow>> {
-        Box::pin(self.rows_at::<TaskRow>((job_id, "tasks"), positions))
+        Box::pin(self.rows_at::<TaskRow>(job_id, "tasks", positions))
     }
 
     fn steps_at(&self, job_id: JobId, positions: Range<u64>) -> Answer<'_, Vec<StepRow>> {
-        Box::pin(self.rows_at::<StepRow>((job_id, "steps"), positions))
+        Box::pin(self.rows_at::<StepRow>(job_id, "steps", positions))
     }
 
     fn artifacts_at(&self, job_id: JobId, positions: Range<u64>) -> Answer<'_, Vec<ArtifactRow>> {
-        Box::pin(self.rows_at::<ArtifactRow>((job_id, "artifacts"), positions))
+        Box::pin(self.rows_at::<ArtifactRow>(job_id, "artifacts", positions))
     }
 
     fn calls(&self, filter: CallFilter) -> Answer<'_, Vec<CallView>> {
@@ -296,7 +297,8 @@ impl JobControl for Jobs {
             let trace = spec.trace.take();
             // Without a key a second request would be a second job.
             let repeats = if key.is_some() { &REPEATS[..] } else { &[] };
-            let (mut waits, mut first) = (repeats.iter(), None);
+            let mut waits = repeats.iter();
+            let mut first = None;
             loop {
                 let mut request = self.0.post("/v1/jobs", &spec)?;
                 if let Some(key) = &key {

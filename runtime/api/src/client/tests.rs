@@ -151,7 +151,8 @@ fn end() -> JobEnd {
 /// The numbers of the frames that a watcher hears, and the end.
 async fn watched(server: &Server, from_seq: u64) -> Result<(Vec<u64>, Option<JobEnd>), UserError> {
     let updates = server.colony().jobs.watch(job(1), from_seq).await?;
-    let (mut frames, mut ended) = (Vec::new(), None);
+    let mut frames = Vec::new();
+    let mut ended = None;
     for update in updates.try_collect::<Vec<_>>().await? {
         match update {
             JobUpdate::Events(frame) => frames.push(frame.seq),
@@ -250,7 +251,8 @@ async fn errors_keep_their_codes() {
 #[tokio::test]
 async fn a_list_is_walked_to_its_end() {
     let page = |rows: &[JobView], next: Option<JobId>| ok(&json!({ "rows": rows, "next": next }));
-    let (first, second) = ([view(3), view(2)], [view(1)]);
+    let first = [view(3), view(2)];
+    let second = [view(1)];
     let answers = vec![page(&first, Some(job(2))), page(&second, None)];
     let server = Server::start(answers).await;
     let filter = JobFilter {
@@ -299,7 +301,8 @@ async fn keys_are_listed_to_the_last() {
         approver: false,
         evidence: anthill_contracts::knowledge::signal::EvidenceClass::SelfReport,
     };
-    let (first, last) = (key("one"), key("two"));
+    let first = key("one");
+    let last = key("two");
     let server = Server::start(vec![
         ok(&json!({ "rows": [first], "next": "1,one" })),
         ok(&json!({ "rows": [last], "next": null })),

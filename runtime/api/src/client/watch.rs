@@ -205,7 +205,9 @@ impl Watch {
         if frame.seq < self.next_seq {
             return Ok(None);
         }
-        (self.next_seq, self.has_heard, self.delay) = (frame.seq + 1, true, None);
+        self.next_seq = frame.seq + 1;
+        self.has_heard = true;
+        self.delay = None;
         Ok(Some(JobUpdate::Events(Arc::new(frame.into()))))
     }
 }

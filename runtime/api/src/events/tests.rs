@@ -86,7 +86,8 @@ async fn a_stream_that_was_cut_goes_on_behind_the_last_event() {
 fn a_frame_is_written_once_for_all_clients() {
     let frame = Arc::new(SharedFrame::from(job(Behind::End).frames.remove(0)));
     let sent = || event(Ok(JobUpdate::Events(Arc::clone(&frame))), None).expect("it can be written");
-    let (one, other) = (sent(), sent());
+    let one = sent();
+    let other = sent();
     assert!(one.starts_with(b"event: frame\nid: 1\ndata: {"), "{one:?}");
     assert_eq!(one.as_ptr(), other.as_ptr());
 }

@@ -14,7 +14,8 @@ fn part(all: u64, from: Option<u64>, limit: Option<u32>) -> Result<Page<u64>, Pr
 
 #[test]
 fn a_list_is_walked_page_by_page() {
-    let (mut all, mut from) = (Vec::new(), None);
+    let mut all = Vec::new();
+    let mut from = None;
     loop {
         let page = part(10, from, Some(4)).expect("a page");
         all.extend(page.rows);

@@ -5,7 +5,8 @@ use super::*;
 #[test]
 fn a_caller_that_has_used_up_its_requests_waits_for_the_next_one() {
     let rates = Rates::new(1);
-    let (one, other) = ("one".to_owned(), "other".to_owned());
+    let one = "one".to_owned();
+    let other = "other".to_owned();
     for request in 0..SAVED_SECONDS.get() {
         assert_eq!(rates.count(&one), Ok(()), "{request}");
     }

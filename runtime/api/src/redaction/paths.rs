@@ -24,7 +24,8 @@ pub(super) enum Origin {
 /// Returns the text with names in place of paths. Of several private paths that match, the longest applies.
 pub(super) fn redacted<'a>(text: &'a str, paths: &[PrivatePath], origin: Origin) -> Cow<'a, str> {
     let list_at = text.find(INPUTS).unwrap_or(text.len());
-    let (mut out, mut copied) = (String::new(), 0);
+    let mut out = String::new();
+    let mut copied = 0;
     for (at, _) in text.match_indices('/') {
         if at < copied {
             continue;

@@ -33,11 +33,14 @@ fn bed(status: StatusCode, letters: usize) -> Bed {
 }
 
 fn bed_with(respond: impl Fn() -> Response + Copy + Send + Sync + 'static) -> Bed {
-    let (kept, count) = (Arc::new(Kept::default()), Arc::new(AtomicUsize::new(0)));
+    let kept = Arc::new(Kept::default());
+    let count = Arc::new(AtomicUsize::new(0));
     let room = Arc::new(Semaphore::new(Semaphore::MAX_PERMITS));
-    let (counted, taken) = (Arc::clone(&count), Arc::clone(&room));
+    let counted = Arc::clone(&count);
+    let taken = Arc::clone(&room);
     let handler = move || {
-        let (counted, taken) = (Arc::clone(&counted), Arc::clone(&taken));
+        let counted = Arc::clone(&counted);
+        let taken = Arc::clone(&taken);
         async move {
             let permit = taken.acquire().await;
             permit.expect("it is never closed").forget();
@@ -57,7 +60,7 @@ fn bed_with(respond: impl Fn() -> Response + Copy + Send + Sync + 'static) -> Be
 
 impl Bed {
     /// Sends a request of a caller under a key.
-    async fn send(&self, (caller, key): (&str, &str), body: &'static str) -> Answered {
+    async fn send(&self, caller: &str, key: &str, body: &'static str) -> Answered {
         let mut asked = request(("POST", PATH), "any", body);
         let value = HeaderValue::from_str(key).expect("a header");
         asked.headers_mut().insert(IDEMPOTENCY_KEY, value);
@@ -99,7 +102,7 @@ async fn a_request_does_not_start_without_its_claim() {
     ] {
         let mut bed = bed(StatusCode::OK, 3);
         bed.repeats = Repeats::new(Arc::new(Ungranted(outcome)));
-        let refused = bed.send(("ci", "k"), "red").await;
+        let refused = bed.send("ci", "k", "red").await;
         assert_eq!(refused.json()["code"], code.id);
         assert_eq!(bed.count(), 0);
     }
@@ -108,20 +111,20 @@ async fn a_request_does_not_start_without_its_claim() {
 #[tokio::test]
 async fn a_request_is_carried_out_once_under_its_key() {
     let mut bed = bed(StatusCode::OK, 3);
-    let first = bed.send(("ci", "k"), "red").await;
+    let first = bed.send("ci", "k", "red").await;
     // A restart leaves what was written down.
     bed.repeats = Repeats::new(Arc::clone(&bed.kept) as _);
-    let again = bed.send(("ci", "k"), "red").await;
+    let again = bed.send("ci", "k", "red").await;
     assert_eq!((again.status, &again.body), (StatusCode::OK, &first.body));
     assert_eq!(again.headers[CONTENT_TYPE], first.headers[CONTENT_TYPE]);
     assert_eq!(bed.count(), 1);
-    let differs = bed.send(("ci", "k"), "blue").await;
+    let differs = bed.send("ci", "k", "blue").await;
     assert_eq!(differs.status, StatusCode::CONFLICT);
     assert_eq!(differs.json()["code"], codes::SUBMISSION_DIFFERS.id);
-    let invalid = bed.send(("ci", "a key"), "red").await;
+    let invalid = bed.send("ci", "a key", "red").await;
     assert_eq!(invalid.status, StatusCode::BAD_REQUEST);
     assert_eq!(bed.count(), 1);
-    bed.send(("cd", "k"), "blue").await;
+    bed.send("cd", "k", "blue").await;
     assert_eq!(bed.count(), 2, "another caller has keys of its own");
 }
 
@@ -139,7 +142,7 @@ async fn only_success_is_kept() {
     ] {
         let bed = bed(status, letters);
         for _ in 0..2 {
-            let answered = bed.send(("ci", "k"), "red").await;
+            let answered = bed.send("ci", "k", "red").await;
             assert_eq!((answered.status, answered.body.len()), (status, letters));
         }
         assert_eq!(bed.count(), if is_kept { 1 } else { 2 }, "{status}, {letters}");
@@ -150,15 +153,15 @@ async fn only_success_is_kept() {
 #[tokio::test(start_paused = true)]
 async fn a_request_whose_answer_is_not_on_record_is_not_carried_out_again() {
     let long = bed(StatusCode::OK, GivenAnswer::BODY_BYTES_MAX + 1);
-    assert_eq!(long.send(("ci", "k"), "red").await.status, StatusCode::OK);
+    assert_eq!(long.send("ci", "k", "red").await.status, StatusCode::OK);
     let mut killed = bed(StatusCode::OK, 1);
     killed.room.forget_permits(Semaphore::MAX_PERMITS);
-    let broken = time::timeout(Duration::from_millis(1), killed.send(("ci", "k"), "red")).await;
+    let broken = time::timeout(Duration::from_millis(1), killed.send("ci", "k", "red")).await;
     assert!(broken.is_err(), "it takes its time");
     killed.repeats = Repeats::new(Arc::clone(&killed.kept) as _);
     killed.room.add_permits(1);
     for (bed, count) in [(long, 1), (killed, 0)] {
-        let again = bed.send(("ci", "k"), "red").await;
+        let again = bed.send("ci", "k", "red").await;
         assert_eq!((again.status, bed.count()), (StatusCode::CONFLICT, count));
     }
 }
@@ -168,10 +171,10 @@ async fn a_request_whose_answer_is_not_on_record_is_not_carried_out_again() {
 async fn a_request_that_a_dead_node_may_have_handled_is_not_repeated() {
     let bed = bed_with(|| Problem(UserError::new(&codes::OWNER_CHANGED, "no reply")).into_response());
     assert_eq!(
-        bed.send(("ci", "k"), "").await.status,
+        bed.send("ci", "k", "").await.status,
         StatusCode::SERVICE_UNAVAILABLE
     );
-    assert_eq!(bed.send(("ci", "k"), "").await.status, StatusCode::CONFLICT);
+    assert_eq!(bed.send("ci", "k", "").await.status, StatusCode::CONFLICT);
     assert_eq!(bed.count(), 1);
 }
 
@@ -180,15 +183,15 @@ async fn a_request_with_a_key_outlives_its_connection() {
     let bed = bed(StatusCode::OK, 1);
     bed.room.forget_permits(Semaphore::MAX_PERMITS);
     let moment = Duration::from_millis(1);
-    let broken = time::timeout(moment, bed.send(("ci", "k"), "red")).await;
+    let broken = time::timeout(moment, bed.send("ci", "k", "red")).await;
     assert!(broken.is_err(), "it takes its time");
-    let early = bed.send(("ci", "k"), "red").await;
+    let early = bed.send("ci", "k", "red").await;
     assert_eq!(early.status, StatusCode::CONFLICT);
     assert!(early.headers.contains_key("retry-after"));
     bed.room.add_permits(1);
     time::sleep(moment).await;
     assert_eq!(bed.count(), 1, "it has gone on alone");
-    let late = bed.send(("ci", "k"), "red").await;
+    let late = bed.send("ci", "k", "red").await;
     assert_eq!((late.status, bed.count()), (StatusCode::OK, 1));
 }
 

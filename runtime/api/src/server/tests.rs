@@ -644,7 +644,8 @@ async fn a_long_answer_keeps_its_place_until_its_client_has_read_it() {
     let reading = async {
         let asked = client.write_all(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
         asked.await.expect("it is sent");
-        let (mut first, mut rest) = ([0; 1024], Vec::new());
+        let mut first = [0; 1024];
+        let mut rest = Vec::new();
         client.read_exact(&mut first).await.expect("it answers");
         let held = places.available_permits() == 0;
         client.read_to_end(&mut rest).await.expect("it goes on");

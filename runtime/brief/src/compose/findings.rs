@@ -143,7 +143,8 @@ fn placed(
 ///
 /// Only ASCII is taken, because the document's encoding is not known here.
 fn whole_passage(quote: &QuoteAnswer, passages: &[Passage], sources: &dyn Sources) -> Option<Quote> {
-    let (start, end) = (quote.start?, quote.end?);
+    let start = quote.start?;
+    let end = quote.end?;
     let passage = passages.iter().find(|passage| {
         (passage.start, passage.end) == (start, end)
             && passage.path == quote.path
@@ -163,7 +164,8 @@ fn whole_passage(quote: &QuoteAnswer, passages: &[Passage], sources: &dyn Source
 /// Looks where the answer says that the words stand: in a long document much cheaper than a search. Only white space
 /// may differ; anything else is left to the search.
 fn at_hint(quote: &QuoteAnswer, path: &str, sources: &dyn Sources) -> Option<Quote> {
-    let (start, end) = (quote.start?, quote.end?);
+    let start = quote.start?;
+    let end = quote.end?;
     let length = end
         .checked_sub(start)
         .filter(|length| (1..=QUOTE_BYTES_MAX).contains(length))?;
@@ -289,7 +291,8 @@ pub fn claims_of(brief: &Brief) -> Vec<Finding> {
                 start: citation.start,
                 end: citation.end,
             };
-            let (path, quote) = (citation.path.clone(), citation.quote.clone());
+            let path = citation.path.clone();
+            let quote = citation.quote.clone();
             (
                 citation.n,
                 Quote {

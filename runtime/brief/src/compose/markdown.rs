@@ -84,7 +84,8 @@ fn source(page: &mut String, citation: &Citation) {
         .as_ref()
         .map(|location| format!(", {}", escape(location).replace("\\!", "!")));
     let text = extracted.as_ref().map(|text| format!(" of {}", code(&text.file)));
-    let (location, text) = (location.unwrap_or_default(), text.unwrap_or_default());
+    let location = location.unwrap_or_default();
+    let text = text.unwrap_or_default();
     line(
         page,
         &format!("\n\\[{n}\\] {path}{location}, bytes {start} to {end}{text}{encoding}:\n"),

@@ -9,7 +9,8 @@ use crate::brief::Brief;
 /// Returns the brief with the provenance of every citation.
 pub fn with_provenance(mut brief: Brief, sources: &dyn Sources) -> Result<Brief, AgentFailure> {
     for citation in &mut brief.citations {
-        let (start, end) = (citation.start, citation.end);
+        let start = citation.start;
+        let end = citation.end;
         match sources.provenance(&citation.path, Place { start, end }) {
             Ok(provenance) => citation.provenance = provenance,
             Err(error @ SourceError::DescriptorsExhausted { .. }) => return Err(AgentFailure::from(&error)),

@@ -111,7 +111,8 @@ fn select(mut claims: Vec<Scored<'_>>) -> Vec<((usize, usize), u32)> {
     let texts: Vec<&str> = direct.iter().take(COMPARED_MAX).map(|claim| claim.text).collect();
     let distinct = Similarity::new(&texts).distinct();
     let lead = distinct.get(LEAD_CLAIMS).copied().unwrap_or(texts.len());
-    let (mut seen, mut cited) = (BTreeSet::new(), BTreeSet::new());
+    let mut seen = BTreeSet::new();
+    let mut cited = BTreeSet::new();
     let mut kept = Vec::new();
     for (rank, claim) in direct.iter().enumerate() {
         let is_complete = seen.insert(claim.report) && claim.coverage >= COMPLETE;

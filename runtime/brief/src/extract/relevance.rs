@@ -109,7 +109,8 @@ fn is_answered(part: &Part, found: &[f64], question: &Question) -> bool {
     let is_present = |term: &usize| found[*term] >= IN_PASSAGE;
     let importance = |term: &usize| question.terms[*term].importance();
     let strong = part.terms.iter().copied().filter(is_strong);
-    let (strong, present) = (strong.clone().count(), strong.filter(is_present).count());
+    let present = strong.clone().filter(is_present).count();
+    let strong = strong.count();
     let mut others = (0..found.len()).filter(|term| !part.terms.contains(term));
     let has_subject = others.any(|term| is_strong(&term) && is_present(&term));
     let share = part

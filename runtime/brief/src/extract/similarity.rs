@@ -109,7 +109,9 @@ fn unit(mut vector: Vector) -> Vector {
 
 /// How alike two vectors are, 0 to 1.
 pub(super) fn cosine(a: &Vector, b: &Vector) -> f64 {
-    let (mut i, mut j, mut sum) = (0, 0, 0.0);
+    let mut i = 0;
+    let mut j = 0;
+    let mut sum = 0.0;
     while i < a.len() && j < b.len() {
         match a[i].0.cmp(&b[j].0) {
             std::cmp::Ordering::Less => i += 1,

@@ -134,7 +134,8 @@ fn quotations_stand_where_they_are_said_to_stand() {
     assert!(!answer.claims.is_empty());
     for claim in answer.claims {
         let quote = &claim.quotes[0];
-        let (start, end) = (quote.start.expect("plain text"), quote.end.expect("plain text"));
+        let start = quote.start.expect("plain text");
+        let end = quote.end.expect("plain text");
         let passage = passages
             .iter()
             .find(|p| p.start <= start && end <= p.end)

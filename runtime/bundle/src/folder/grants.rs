@@ -104,7 +104,8 @@ impl Reader<'_> {
             .iter()
             .filter(|(_, tool)| match &tool.run {
                 ToolRun::Mcp(call) => {
-                    let (server, all) = (&call.server.name, tool_name(&call.server.name, ""));
+                    let server = &call.server.name;
+                    let all = tool_name(&call.server.name, "");
                     let of_copilot = name.strip_prefix(server).and_then(|rest| rest.strip_prefix('/'));
                     name.strip_suffix('*') == Some(&all)
                         || all.strip_suffix("__") == Some(name)
@@ -128,7 +129,8 @@ impl Reader<'_> {
 
     /// Returns the tools that `tools` grants, before restrictions.
     fn listed(&mut self, file: &RoleFile<'_>) -> BTreeSet<String> {
-        let (line, catalog) = (file.line_of("tools"), self.catalog());
+        let line = file.line_of("tools");
+        let catalog = self.catalog();
         let is_of_assistant = !self.layout.uses_roles_folder() || names::has_agent_ending(&self.file);
         let (listed, has_defaults) = match &file.front.tools {
             Some(Tools::Names(names)) => (names.each(), false),
@@ -227,10 +229,8 @@ impl Reader<'_> {
             }
             _ => None,
         });
-        let (line, remedy) = (
-            file.line_of("tools"),
-            advice.unwrap_or("use a known tool, or remove it"),
-        );
+        let line = file.line_of("tools");
+        let remedy = advice.unwrap_or("use a known tool, or remove it");
         let known: Vec<&str> = catalog.iter().map(String::as_str).collect();
         let single = |tool: &String| format!("unknown tool `{tool}`{}", hint(tool, &known));
         match unknown {
@@ -305,7 +305,8 @@ impl Reader<'_> {
         rules: &[Rule],
         reachable: &BTreeSet<String>,
     ) -> BTreeSet<String> {
-        let (mut by_name, mut by_wildcard) = (BTreeSet::new(), BTreeSet::new());
+        let mut by_name = BTreeSet::new();
+        let mut by_wildcard = BTreeSet::new();
         for rule in rules {
             let mut tools = self.covered(file, &rule.name);
             if rule.is_scoped && rule.effect != Effect::Allow && tools.contains("read_file") {

@@ -27,7 +27,8 @@ impl Reader<'_> {
             let count = self.reading.bundle.ways(strategy).map(Vec::len);
             let is_of_composer = role.compose.is_some() && count.is_none();
             if !is_of_composer && !count.is_some_and(|count| WAYS.contains(&count)) {
-                let (least, most) = (WAYS.start(), WAYS.end());
+                let least = WAYS.start();
+                let most = WAYS.end();
                 let message = format!("the strategy `{strategy}` must list {least} to {most} options");
                 let remedy =
                     format!(r#"write `contracts/{strategy}.json`, such as {{"enum": ["short", "long"]}}"#);

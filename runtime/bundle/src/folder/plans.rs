@@ -83,7 +83,8 @@ impl Reader<'_> {
 
     /// Returns the one plan that follows from the roles or, for agent files, a plan for each role that can work alone.
     fn inferred_plans(&self) -> BTreeMap<String, Plan> {
-        let (roles, is_classic) = (&self.reading.bundle.roles, self.layout.uses_roles_folder());
+        let roles = &self.reading.bundle.roles;
+        let is_classic = self.layout.uses_roles_folder();
         if let Some(plan) = only_plan(roles).filter(|plan| is_classic || plan.nodes.len() > 1) {
             return BTreeMap::from([(ONLY_PLAN.to_owned(), plan)]);
         }

@@ -61,7 +61,7 @@ impl Reader<'_> {
                 continue;
             };
             let settings = settings_of(&source);
-            match definition(&name, &settings, (line, text)) {
+            match definition(&name, &settings, line, text) {
                 Ok(file) => {
                     self.add_python_files([(path.clone(), Blob::new(bytes.to_vec()))]);
                     tools.push((path, name, settings, file));
@@ -123,7 +123,8 @@ impl Reader<'_> {
 fn definition(
     name: &str,
     settings: &str,
-    (line, text): (usize, &str),
+    line: usize,
+    text: &str,
 ) -> Result<ToolFile, (usize, String, &'static str)> {
     let signature = signature::read(text).map_err(|(message, remedy)| (line, message, remedy))?;
     if !settings.contains("effect") {

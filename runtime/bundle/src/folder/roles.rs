@@ -86,7 +86,8 @@ impl Reader<'_> {
 
     /// Returns the name of a file's role, or reports why it has none.
     fn role_name(&mut self, file: &RoleFile<'_>) -> Option<String> {
-        let (line, stem) = (file.line_of("name"), names::stem(&self.file));
+        let line = file.line_of("name");
+        let stem = names::stem(&self.file);
         let declared = file.front.name.as_deref();
         let written = declared.unwrap_or(stem).to_owned();
         let name = names::role_name(declared, stem);

@@ -80,7 +80,8 @@ impl Reader<'_> {
         let mut list = "Reads a skill: instructions for a kind of task. Before you start a task that a skill describes, \
                         read it. The skills:"
             .to_owned();
-        let (mut names, mut with_scripts) = (Vec::new(), Vec::new());
+        let mut names = Vec::new();
+        let mut with_scripts = Vec::new();
         let mut texts = BTreeMap::new();
         self.find_skills();
         let mut skills = Vec::from_iter(self.skills.clone());
@@ -157,7 +158,8 @@ impl Reader<'_> {
     /// Adds the files of the skills that have scripts, if a role or a plan names the tool that runs them. Otherwise it removes the
     /// tool, so that the bundle counts as one without programs.
     pub(super) fn skill_scripts(&mut self) {
-        let ([_, name], bundle) = (SKILL_TOOLS, &mut self.reading.bundle);
+        let [_, name] = SKILL_TOOLS;
+        let bundle = &mut self.reading.bundle;
         let Some(tool) = bundle
             .tools
             .get(name)

@@ -374,7 +374,8 @@ impl Reader<'_> {
 
     /// How a tool is carried out.
     fn tool_run(&mut self, source: &Source<'_>) -> Option<ToolRun> {
-        let (file, at) = (source.file, |key| source.at(key));
+        let file = source.file;
+        let at = |key| source.at(key);
         // A probe of the other kind uses the settings that the tool itself does not.
         let probe = file.probe.as_ref();
         let is_of_program =

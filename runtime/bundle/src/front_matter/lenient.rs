@@ -35,7 +35,8 @@ fn entries(head: &str) -> Vec<Entry<'_>> {
         text: line.to_owned(),
         is_prose: false,
     };
-    let (mut entries, mut current) = (Vec::new(), start("", ""));
+    let mut entries = Vec::new();
+    let mut current = start("", "");
     for line in head.split_inclusive('\n') {
         let continues_description = |key: &str| {
             let is_dialogue = DIALOGUE.contains(&key.to_lowercase().as_str());

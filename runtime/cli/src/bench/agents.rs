@@ -59,7 +59,7 @@ struct Measured {
 /// Runs the bench.
 pub async fn agents(options: &BenchOptions) -> Result<Agents, UserError> {
     let server = ChatServer::start(CALLS).await?;
-    let rig = Rig::with_models(&options.dir, "agents", (1, models(&server, options.parallel))).await?;
+    let rig = Rig::with_models(&options.dir, "agents", 1, models(&server, options.parallel)).await?;
     let mut pairs = Vec::new();
     for repetition in 0..=options.repetitions {
         let ours = measure(&rig, options.n, || one_job(&rig)).await?;

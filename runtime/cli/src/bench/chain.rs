@@ -75,7 +75,8 @@ pub async fn chain(options: &BenchOptions) -> Result<Chain, UserError> {
 async fn once(rig: &Rig, models: &[String], options: &BenchOptions) -> Result<Repetition, UserError> {
     let specs = models.iter().map(|model| job(&rig.dir, model, options.n));
     let specs: Vec<JobSpec> = specs.collect::<Result<_, _>>()?;
-    let (began, cpu_before) = (rig.clock.mono(), cpu_seconds());
+    let began = rig.clock.mono();
+    let cpu_before = cpu_seconds();
     let jobs = futures::stream::iter(specs).map(|spec| one_job(rig, spec));
     let jobs: Vec<JobId> = jobs.buffer_unordered(options.parallel).try_collect().await?;
     let took = rig.clock.mono().saturating_sub(began);
@@ -95,7 +96,8 @@ async fn once(rig: &Rig, models: &[String], options: &BenchOptions) -> Result<Re
         encoded.push(encode(rig, journal).await?);
     }
     let bytes = encoded.iter().flatten().map(Vec::len).sum();
-    let (dir, clock) = (rig.dir.clone(), Arc::clone(&rig.clock));
+    let dir = rig.dir.clone();
+    let clock = Arc::clone(&rig.clock);
     let floor = tokio::task::spawn_blocking(move || closed_loop(encoded, &dir, &*clock));
     Ok(Repetition {
         steps: steps as f64,
@@ -146,7 +148,8 @@ async fn one_job(rig: &Rig, spec: JobSpec) -> Result<JobId, UserError> {
 
 /// Returns the bytes of each append: the frame, and the bodies that it names for the first time.
 async fn encode(rig: &Rig, journal: &[Frame]) -> Result<Vec<Vec<u8>>, UserError> {
-    let (mut appends, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut appends = Vec::new();
+    let mut seen = BTreeSet::new();
     for frame in journal {
         let mut bytes = rmp_serde::to_vec(frame).map_err(|error| UserError::new(&codes::DEFECT, error))?;
         for digest in frame.events.iter().flat_map(JobEvent::bodies) {

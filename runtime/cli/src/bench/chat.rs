@@ -94,7 +94,7 @@ impl ChatServer {
         accepts.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
-                connections.spawn(serve(stream, (Arc::clone(&seen), may_answer.clone()), tool_calls));
+                connections.spawn(serve(stream, Arc::clone(&seen), may_answer.clone(), tool_calls));
             }
         });
         Ok(Self {
@@ -187,10 +187,11 @@ fn quick(stream: &TcpStream) {
     let _ = stream.set_nodelay(true);
 }
 
-async fn serve(stream: TcpStream, (sent, may_answer): (Sent, watch::Receiver<bool>), tool_calls: usize) {
+async fn serve(stream: TcpStream, sent: Sent, may_answer: watch::Receiver<bool>, tool_calls: usize) {
     quick(&stream);
     let service = service_fn(move |request: Request<Incoming>| {
-        let (sent, mut may_answer) = (Arc::clone(&sent), may_answer.clone());
+        let sent = Arc::clone(&sent);
+        let mut may_answer = may_answer.clone();
         let is_trace = request.uri().path() == TRACES;
         async move {
             let body = request

@@ -37,7 +37,7 @@ pub(super) struct Daemon {
 
 impl Daemon {
     /// Starts this program as a daemon, and waits until it listens.
-    pub(super) async fn start(program: &Path, (config, data_dir): (&Path, &Path)) -> Result<Self, UserError> {
+    pub(super) async fn start(program: &Path, config: &Path, data_dir: &Path) -> Result<Self, UserError> {
         let starting = Command::new(program)
             .args(["serve", "--json", "--config"])
             .arg(config)

@@ -154,7 +154,7 @@ struct Subject {
 
 impl Subject {
     async fn start(program: &Path, folder: &Path, name: &str) -> Result<Self, UserError> {
-        let daemon = Daemon::start(program, (&folder.join("anthill.json"), &folder.join(name))).await?;
+        let daemon = Daemon::start(program, &folder.join("anthill.json"), &folder.join(name)).await?;
         daemon.wait_ready().await?;
         let request = parse(
             json!({ "name": "bench", "role": "developer", "tenant": "bench", "evidence": "verifier" }),
@@ -178,7 +178,8 @@ impl Subject {
 
     /// Runs jobs one after the other, and returns the daemon's CPU time per job.
     async fn cpu_ms(&self, goals: impl ExactSizeIterator<Item = String>) -> Result<f64, UserError> {
-        let (count, before) = (goals.len(), CpuTimes::beside(&self.daemon.process()));
+        let count = goals.len();
+        let before = CpuTimes::beside(&self.daemon.process());
         for goal in goals {
             let spec = json!({ "name": "bench", "goal": goal, "bundle": "bench", "model": "loopback/m" });
             let job_id = submit(&self.colony, parse(spec)?).await?;

@@ -76,7 +76,8 @@ pub async fn effects(
         .tempdir_in(&options.dir)
         .map_err(|error| UserError::new(&codes::DATA_NOT_WRITABLE, error))?;
     lay_out_files(folder.path())?;
-    let (n, repetitions) = (options.n, options.repetitions);
+    let n = options.n;
+    let repetitions = options.repetitions;
     let plain = Subject::start(program, folder.path(), "plain").await?;
     let ruled = Subject::start(program, folder.path(), "ruled").await?;
     let mut turns = Vec::new();
@@ -118,7 +119,7 @@ struct Subject {
 impl Subject {
     async fn start(program: &Path, folder: &Path, name: &str) -> Result<Self, UserError> {
         let data_dir = folder.join(name);
-        let daemon = Daemon::start(program, (&data_dir.with_extension("json"), &data_dir)).await?;
+        let daemon = Daemon::start(program, &data_dir.with_extension("json"), &data_dir).await?;
         daemon.wait_ready().await?;
         let colony = daemon.colony()?;
         Ok(Self { daemon, colony })
@@ -136,7 +137,8 @@ impl Subject {
     async fn frames(&self, calls: usize, tool: &str) -> Result<f64, UserError> {
         let nodes = json!([{ "id": "work", "kind": "agent", "role": "caller" }]);
         let job_id = self.submit(&format!("{calls} {tool}"), nodes).await?;
-        let (mut updates, mut frames) = (self.colony.jobs.watch(job_id, 0).await?, 0.0);
+        let mut updates = self.colony.jobs.watch(job_id, 0).await?;
+        let mut frames = 0.0;
         while let Some(update) = updates.next().await {
             match update? {
                 JobUpdate::Events(_) => frames += 1.0,
@@ -167,7 +169,8 @@ impl Subject {
             { "id": "all", "kind": "join", "deps": ["busy", "work"] },
         ]);
         let job_id = self.submit("1 pay", nodes).await?;
-        let (mut updates, mut parked) = (self.colony.jobs.watch(job_id, 0).await?, 0);
+        let mut updates = self.colony.jobs.watch(job_id, 0).await?;
+        let mut parked = 0;
         while parked < tasks {
             match updates.next().await.transpose()? {
                 Some(JobUpdate::Events(frame)) => {

@@ -73,7 +73,8 @@ pub async fn fanout(options: &BenchOptions) -> Result<Fanout, UserError> {
 
 async fn once(rig: &Rig, options: &BenchOptions) -> Result<Repetition, UserError> {
     let spec = noop_job(options.n, options.parallel)?;
-    let (began, cpu_before) = (rig.clock.mono(), cpu_seconds());
+    let began = rig.clock.mono();
+    let cpu_before = cpu_seconds();
     let mut run = rig.node.submit(spec).await?;
     run.watch.end().await.problem.map_or(Ok(()), Err)?;
     let took = rig.clock.mono().saturating_sub(began);

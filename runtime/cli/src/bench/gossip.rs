@@ -91,7 +91,8 @@ pub async fn gossip(dir: &Path, nodes: usize, n: usize) -> Result<Gossip, UserEr
     let idle_bytes_per_second = idle_bytes(&counts).await / nodes as f64;
 
     let mut plain = PlainConnections::open(nodes - 1, message_bytes).await?;
-    let (mut seen, mut floor_ms) = (Vec::with_capacity(n), Vec::with_capacity(n));
+    let mut seen = Vec::with_capacity(n);
+    let mut floor_ms = Vec::with_capacity(n);
     for _ in 0..n {
         seen.push(one_more(&mut fleet).await?);
         sleep(PAUSE).await;
@@ -105,7 +106,8 @@ pub async fn gossip(dir: &Path, nodes: usize, n: usize) -> Result<Gossip, UserEr
     let is_on_disk = fleet.is_on_disk();
     fleet.stop().await?;
 
-    let (without_loss, with_loss) = (visible_ms(&seen), visible_ms(&seen_with_loss));
+    let without_loss = visible_ms(&seen);
+    let with_loss = visible_ms(&seen_with_loss);
     Ok(Gossip {
         bench: "gossip",
         nodes,

@@ -43,10 +43,8 @@ pub async fn idle(program: &Path, dir: &Path, counts: &[usize]) -> Result<Idle, 
     let mut rows = Vec::with_capacity(counts.len());
     for agents in counts {
         let tenth = (*agents / 10).max(1);
-        let (few, all) = (
-            grown(program, dir, tenth).await?,
-            grown(program, dir, *agents).await?,
-        );
+        let few = grown(program, dir, tenth).await?;
+        let all = grown(program, dir, *agents).await?;
         let further = (all - few) / (*agents - tenth).max(1) as f64;
         rows.push(IdleRow {
             agents: *agents,

@@ -87,7 +87,8 @@ fn commits(scrape: &str) -> (f64, f64) {
 
 async fn once(rig: &Rig, options: &BenchOptions) -> Result<(Vec<JobId>, Repetition), UserError> {
     let spec = noop_job(1, 1)?;
-    let (began, cpu_before) = (rig.clock.mono(), cpu_seconds());
+    let began = rig.clock.mono();
+    let cpu_before = cpu_seconds();
     let jobs = futures::stream::iter(0..options.n).map(|_| one_job(rig, spec.clone()));
     let ended: Vec<Result<(JobId, f64), UserError>> =
         jobs.buffer_unordered(options.parallel.max(1)).collect().await;

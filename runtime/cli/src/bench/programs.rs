@@ -67,7 +67,7 @@ pub async fn programs(options: &BenchOptions) -> Result<Programs, UserError> {
     let mut measured = Vec::new();
     // The first one warms up.
     for _ in 0..=options.repetitions {
-        measured.push(once(&rig, &spec, (&host, options)).await?);
+        measured.push(once(&rig, &spec, &host, options).await?);
     }
     measured.remove(0);
     // It ends what watches its programs.
@@ -94,20 +94,23 @@ pub async fn programs(options: &BenchOptions) -> Result<Programs, UserError> {
 async fn once(
     rig: &Rig,
     spec: &JobSpec,
-    (host, options): (&Arc<Host>, &BenchOptions),
+    host: &Arc<Host>,
+    options: &BenchOptions,
 ) -> Result<Repetition, UserError> {
-    let (began, cpu_before) = (rig.clock.mono(), cpu_seconds());
+    let began = rig.clock.mono();
+    let cpu_before = cpu_seconds();
     let mut run = rig.node.submit(spec.clone()).await?;
     run.watch.end().await.problem.map_or(Ok(()), Err)?;
     let took = rig.clock.mono().saturating_sub(began);
     let cpu = cpu_seconds() - cpu_before;
-    let (n, parallel) = (options.n, options.parallel.max(1));
+    let n = options.n;
+    let parallel = options.parallel.max(1);
     let began = rig.clock.mono();
     let started = tokio::task::spawn_blocking(move || start_bare(n, parallel)).await;
     started.map_err(|error| UserError::new(&codes::DEFECT, error))??;
     let bare = rig.clock.mono().saturating_sub(began);
     let began = rig.clock.mono();
-    start_confined(host, (n, parallel)).await?;
+    start_confined(host, n, parallel).await?;
     let confined = rig.clock.mono().saturating_sub(began);
     Ok(Repetition {
         took,
@@ -165,7 +168,7 @@ fn start_bare(n: usize, parallel: usize) -> Result<(), UserError> {
 }
 
 /// Starts the filter in the same way, but as the runtime starts it for a task.
-async fn start_confined(host: &Arc<Host>, (n, parallel): (usize, usize)) -> Result<(), UserError> {
+async fn start_confined(host: &Arc<Host>, n: usize, parallel: usize) -> Result<(), UserError> {
     let indices = stream::iter((0..n).map(Ok::<usize, UserError>));
     let started = indices.try_for_each_concurrent(parallel, |index| one_confined(Arc::clone(host), index));
     started.await

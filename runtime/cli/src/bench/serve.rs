@@ -122,17 +122,15 @@ impl Pair {
             .tempdir_in(&options.common.dir)
             .map_err(|error| UserError::new(&codes::DATA_NOT_WRITABLE, error))?;
         let server = ChatServer::start_apart(CALLS).await?;
-        let (config, document) = (
-            config(options, &server).to_string(),
-            format!("{DOCUMENTS}/ant.txt"),
-        );
+        let config = config(options, &server).to_string();
+        let document = format!("{DOCUMENTS}/ant.txt");
         let files = [
             ("anthill.json", config.as_str()),
             (document.as_str(), "An ant that waits costs nothing.\n"),
         ];
         lay_out(folder.path(), &files)?;
         let config = folder.path().join("anthill.json");
-        let daemon = Daemon::start(&options.program, (&config, &folder.path().join("served"))).await?;
+        let daemon = Daemon::start(&options.program, &config, &folder.path().join("served")).await?;
         let overrides = Overrides {
             data_dir: Some(folder.path().join("embedded")),
             ..Overrides::default()

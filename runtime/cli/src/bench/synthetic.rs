@@ -30,7 +30,9 @@ impl Sources for SyntheticSources {
     }
 
     fn read(&self, slice: &DocumentSlice) -> Result<Vec<Passage>, SourceError> {
-        let (start, end, text) = (slice.start, slice.end, TEXT.to_owned());
+        let start = slice.start;
+        let end = slice.end;
+        let text = TEXT.to_owned();
         Ok(vec![Passage {
             path: slice.path.clone(),
             start,

@@ -113,7 +113,7 @@ struct Place {
 
 impl Place {
     async fn start(options: &BenchOptions, name: &str, models: ModelsConfig) -> Result<Self, UserError> {
-        let rig = Rig::with_models(&options.dir, name, (1, models)).await?;
+        let rig = Rig::with_models(&options.dir, name, 1, models).await?;
         Ok(Self {
             node: Arc::new(rig.node.clone()),
             rig,
@@ -176,7 +176,8 @@ impl Telemetry {
     fn install(rig: &Rig, collector: ChatServer) -> Result<Self, UserError> {
         let defect = |error: &dyn std::fmt::Display| UserError::new(&codes::DEFECT, error);
         let recorder = telemetry::recorder().map_err(|error| defect(&error))?;
-        let (metrics, is_on) = (recorder.handle(), Arc::<AtomicBool>::default());
+        let metrics = recorder.handle();
+        let is_on = Arc::<AtomicBool>::default();
         let switched = SwitchedRecorder {
             recorder,
             is_on: Arc::clone(&is_on),

@@ -108,7 +108,7 @@ fn answer(
         };
         Ok(CallAnswer::Approval(approval.approval_id, verdict(view)?))
     };
-    calls::answer(common, (id, ApprovalId::PREFIX), answer_to, console)
+    calls::answer(common, id, ApprovalId::PREFIX, answer_to, console)
 }
 
 fn list(calls: &[CallView], console: &mut Console) -> Result<u8, Failure> {

@@ -46,7 +46,7 @@ pub(super) fn perform(
                 artifact,
                 version,
             } => {
-                let (maker, versions) = versions_of(jobs, (&job, &artifact)).await?;
+                let (maker, versions) = versions_of(jobs, &job, &artifact).await?;
                 show((jobs, maker), pick(&versions, version)?, console).await
             }
             ArtifactCommand::Follow { job, after } => {
@@ -59,7 +59,7 @@ pub(super) fn perform(
                 from,
                 to,
             } => {
-                let (maker, versions) = versions_of(jobs, (&job, &artifact)).await?;
+                let (maker, versions) = versions_of(jobs, &job, &artifact).await?;
                 let newer = pick(&versions, to)?;
                 let older = pick(
                     &versions,
@@ -166,7 +166,8 @@ async fn made_in(jobs: &dyn JobReads, job_id: JobId) -> Result<HashMap<TaskId, V
 /// bodies.
 async fn versions_of(
     jobs: &dyn JobReads,
-    (job, artifact): (&str, &str),
+    job: &str,
+    artifact: &str,
 ) -> Result<(JobId, Vec<ArtifactRow>), Failure> {
     let job_id = prefix::job(jobs, job).await?;
     let all = held(jobs, job_id).await?;
@@ -262,7 +263,7 @@ async fn follow((jobs, job_id): Job<'_>, after: Cursor, console: &mut Console) -
                 labels.extend(tasks.into_iter().map(|task| (task.task_id, task.label)));
             }
             let item = labels.get(&owner).cloned().flatten();
-            print_posted((jobs, job_id), (&posted, item), console).await?;
+            print_posted((jobs, job_id), &posted, item, console).await?;
         }
     }
     Ok(0)
@@ -270,10 +271,12 @@ async fn follow((jobs, job_id): Job<'_>, after: Cursor, console: &mut Console) -
 
 async fn print_posted(
     (jobs, job_id): Job<'_>,
-    (posted, item): (&Posted, Option<String>),
+    posted: &Posted,
+    item: Option<String>,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let (cursor, version) = (posted.cursor.to_string(), &posted.version);
+    let cursor = posted.cursor.to_string();
+    let version = &posted.version;
     if console.is_json() {
         let body = body_value(&jobs.body(job_id, version.body).await?);
         return console.object(&json!({ "cursor": cursor, "version": version, "item": item, "body": body }));

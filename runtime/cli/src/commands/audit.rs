@@ -17,7 +17,8 @@ pub use calls::CallsArguments;
 /// Lists who has changed what: at most `limit` entries, with numbers below `before` where that is given.
 pub(super) fn list(
     common: &Common,
-    (before, limit): (Option<u64>, usize),
+    before: Option<u64>,
+    limit: usize,
     console: &mut Console,
 ) -> Result<u8, Failure> {
     let setting = common.begin(None)?;

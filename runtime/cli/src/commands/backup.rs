@@ -81,7 +81,8 @@ pub(super) fn backup(
     } else {
         Existing::Refuse
     };
-    let (dir, now) = (&setting.config.data.dir, boot::clock().now());
+    let dir = &setting.config.data.dir;
+    let now = boot::clock().now();
     let written = blocking::block_on(async { Ok(backup::create(dir, &arguments.file, existing, now)?) })?;
     let file = arguments.file.display().to_string();
     if console.is_json() {
@@ -145,7 +146,8 @@ pub(super) fn restore(
             report.warnings.push(HELD.to_owned());
         }
         let replaced = restore.commit(boot::clock().now())?;
-        (report.restored, report.replaced) = (true, replaced.map(|aside| aside.display().to_string()));
+        report.restored = true;
+        report.replaced = replaced.map(|aside| aside.display().to_string());
         show(&report, &setting, console)
     })
 }

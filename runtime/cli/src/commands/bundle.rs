@@ -329,7 +329,8 @@ struct Line {
 
 /// The bundles that jobs can name, and behind them all others on which jobs ran.
 fn lines(named: Vec<BundleRow>, ran: Option<Vec<(String, String, u64)>>) -> Vec<Line> {
-    let (is_read, mut ran) = (ran.is_some(), ran.unwrap_or_default());
+    let is_read = ran.is_some();
+    let mut ran = ran.unwrap_or_default();
     let mut lines = Vec::new();
     for row in named {
         let address = row.version.map(|version| version.address.to_string());
@@ -415,7 +416,8 @@ fn change(common: &Common, command: VersionCommand, console: &mut Console) -> Re
             .line(format!("aborted the rollout of `{}`", row.name))
             .map(|()| 0);
     };
-    let (name, address) = (&row.name, version.address);
+    let name = &row.name;
+    let address = version.address;
     console.line(format!("{name} {}  {address}", version.number))?;
     if !row.is_in_use {
         let promote = common.call().command(&format!("bundle promote {name} {address}"));

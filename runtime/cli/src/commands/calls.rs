@@ -77,7 +77,8 @@ pub(super) fn show(common: &Common, id: &str, kind: &str, console: &mut Console)
 /// Answers the call whose ID starts with `id`. Without a daemon, it then continues the job in this process.
 pub(super) fn answer(
     common: &Common,
-    (id, kind): (&str, &str),
+    id: &str,
+    kind: &str,
     answer_to: impl FnOnce(&CallView) -> Result<CallAnswer, Failure>,
     console: &mut Console,
 ) -> Result<u8, Failure> {
@@ -86,7 +87,8 @@ pub(super) fn answer(
     blocking::block_on_all_cores(async {
         let jobs = connect::jobs(&setting).await?;
         let view = prefix::call(&*jobs, id, kind).await?;
-        let (answer, job_id) = (answer_to(&view)?, view.row.job_id);
+        let answer = answer_to(&view)?;
+        let job_id = view.row.job_id;
         let has_ended = jobs.show(job_id).await?.row.status.is_terminal();
         drop(jobs);
         let place = match Workplace::with_daemon(&setting).await? {
@@ -94,7 +96,7 @@ pub(super) fn answer(
             None if has_ended => Workplace::own(&setting.config).await?,
             None => {
                 let how = Continuation::Call(answer);
-                return run::go_on(&setting, (job_id, how), (audience, console)).await;
+                return run::go_on(&setting, job_id, how, audience, console).await;
             }
         };
         let answered = place.close_after(answer.submit(&*place.control).await).await?;

@@ -283,7 +283,7 @@ impl Chat<'_> {
             let roles = bundles::of_job(&spec)?;
             let job = self
                 .place
-                .addressed(spec, (roles.bundle(), &setting.config.data.dir))
+                .addressed(spec, roles.bundle(), &setting.config.data.dir)
                 .await?;
             return Ok(Some(ConversationSettings {
                 user,

@@ -124,7 +124,7 @@ pub(super) fn doctor(
     checks.extend(memory());
     let noexec = anthill_daemon::bundles::noexec_warnings(&config.data.dir).into_iter();
     checks.extend(noexec.map(|warning| Check::new("mounts", Verdict::Warning, warning)));
-    checks.extend(data((config, &setting.call), &clock));
+    checks.extend(data(config, &setting.call, &clock));
     checks.extend(database::checks(arguments.store.as_deref())?);
     checks.extend(open_entries(config));
     let ignored = config.telemetry.traces.options.warnings.iter();
@@ -271,7 +271,7 @@ fn memory() -> Option<Check> {
 }
 
 /// The data directory, as far as there is one; the doctor makes none.
-fn data((config, call): (&Config, &Call), clock: &Arc<dyn Clock>) -> Vec<Check> {
+fn data(config: &Config, call: &Call, clock: &Arc<dyn Clock>) -> Vec<Check> {
     let dir = &config.data.dir;
     if !dir.exists() {
         let parent = existing_parent(dir);
@@ -342,7 +342,8 @@ fn fleet_credentials(dir: &Path, clock: &Arc<dyn Clock>) -> Option<Check> {
 
 /// Warns of folders and bundles that several tenants share because they name none.
 fn open_entries(config: &Config) -> Option<Check> {
-    let (dir, serve) = (&config.data.dir, &config.serve);
+    let dir = &config.data.dir;
+    let serve = &config.serve;
     let has_entries = !serve.folders.is_empty() || !serve.bundles.is_empty();
     let reading = async { Ok(keys::tenants_in(dir).await?) };
     // A directory that cannot be read fails a check of its own.

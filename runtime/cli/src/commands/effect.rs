@@ -96,7 +96,7 @@ pub(super) fn perform(common: &Common, command: EffectCommand, console: &mut Con
                 because: because.unwrap_or_default(),
             };
             let answer = |view: &CallView| Ok(CallAnswer::Resolution(view.row.call_id, resolution));
-            calls::answer(common, (&id, ToolCallId::PREFIX), answer, console)
+            calls::answer(common, &id, ToolCallId::PREFIX, answer, console)
         }
     }
 }

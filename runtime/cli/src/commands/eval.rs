@@ -32,23 +32,25 @@ pub(super) fn perform(common: &Common, command: EvalCommand, console: &mut Conso
             let evals = evals::ready(&bundle, &bundle, only.as_deref())?;
             let setting = common.begin(None)?;
             blocking::block_on_all_cores(async {
-                Box::pin(run((&setting, common.quiet), (&evals, seed), console)).await
+                Box::pin(run(&setting, common.quiet, &evals, seed, console)).await
             })
         }
         EvalCommand::Record { job, inputs, out } => record(common, &job, (inputs, out), console),
-        EvalCommand::Compare { one, other, seeds } => compare(common, (&one, &other, seeds), console),
+        EvalCommand::Compare { one, other, seeds } => compare(common, &one, &other, seeds, console),
     }
 }
 
 /// Runs evals and prints how they went. Fails if one did not pass.
 pub(super) async fn run(
-    (setting, is_quiet): (&Setting, bool),
-    (evals, seed): (&[ReadyEval], u64),
+    setting: &Setting,
+    is_quiet: bool,
+    evals: &[ReadyEval],
+    seed: u64,
     console: &mut Console,
 ) -> Result<u8, Failure> {
     announce_drafts(evals);
     let progress = Progress::new(setting, Audience::of(console, is_quiet), runs_of(evals));
-    let runs = Box::pin(run_all(&setting.config, (evals, seed), &progress, console)).await;
+    let runs = Box::pin(run_all(&setting.config, evals, seed, &progress, console)).await;
     progress.close();
     tell(&runs?, console)
 }
@@ -86,7 +88,9 @@ fn record(
 
 fn compare(
     common: &Common,
-    (one, other, seeds): (&Path, &Path, u32),
+    one: &Path,
+    other: &Path,
+    seeds: u32,
     console: &mut Console,
 ) -> Result<u8, Failure> {
     let address = other.to_str().filter(|other| other.starts_with("b3:"));
@@ -122,7 +126,7 @@ fn compare(
     });
     progress.close();
     match pairs? {
-        Some(pairs) => tell_comparison((one, other), &Comparison::of(&pairs), console),
+        Some(pairs) => tell_comparison(one, other, &Comparison::of(&pairs), console),
         None => Ok(stopped()),
     }
 }
@@ -151,7 +155,8 @@ struct Runs {
 
 async fn run_all(
     config: &Config,
-    (evals, seed): (&[ReadyEval], u64),
+    evals: &[ReadyEval],
+    seed: u64,
     progress: &Progress,
     console: &mut Console,
 ) -> Result<Runs, Failure> {
@@ -159,7 +164,7 @@ async fn run_all(
     for eval in evals {
         let mut matrix = Matrix::new(eval, seed);
         for trouble in troubles(eval) {
-            let run = run_one((&mut matrix, &eval.name), (config, trouble), progress, console);
+            let run = run_one(&mut matrix, &eval.name, config, trouble, progress, console);
             let Some(run) = run.await? else {
                 return Ok(Runs {
                     runs,
@@ -186,11 +191,14 @@ async fn run_pairs(
             let [of_one, of_other] = [one.0, other.0].map(|folder| format!("{}: {name}", folder.display()));
             let mut matrices = (Matrix::new(evals.0, seed), Matrix::new(evals.1, seed));
             for trouble in troubles(evals.0) {
-                let (of_one, of_other) = ((&mut matrices.0, &*of_one), (&mut matrices.1, &*of_other));
-                let Some(first) = run_one(of_one, (config, trouble), progress, console).await? else {
+                let Some(first) =
+                    run_one(&mut matrices.0, &of_one, config, trouble, progress, console).await?
+                else {
                     return Ok(None);
                 };
-                let Some(second) = run_one(of_other, (config, trouble), progress, console).await? else {
+                let Some(second) =
+                    run_one(&mut matrices.1, &of_other, config, trouble, progress, console).await?
+                else {
                     return Ok(None);
                 };
                 pairs.push((first, second));
@@ -202,8 +210,10 @@ async fn run_pairs(
 
 /// Carries one run out, and shows which one it is; `None` where a signal has stopped that.
 async fn run_one(
-    (matrix, what): (&mut Matrix<'_>, &str),
-    (config, trouble): (&Config, Option<TroubleKind>),
+    matrix: &mut Matrix<'_>,
+    what: &str,
+    config: &Config,
+    trouble: Option<TroubleKind>,
     progress: &Progress,
     console: &mut Console,
 ) -> Result<Option<EvalRun>, Failure> {
@@ -211,7 +221,7 @@ async fn run_one(
     progress.begin(&what);
     let run = Box::pin(matrix.run(config, trouble)).await?;
     if let Some(run) = &run {
-        progress.end((&what, run), console)?;
+        progress.end(&what, run, console)?;
     }
     Ok(run)
 }
@@ -275,7 +285,8 @@ fn why(run: &EvalRun) -> String {
 
 /// Prints how two bundles differ.
 fn tell_comparison(
-    (one, other): (&Path, &Path),
+    one: &Path,
+    other: &Path,
     comparison: &Comparison,
     console: &mut Console,
 ) -> Result<u8, Failure> {
@@ -316,7 +327,8 @@ fn row(name: &str, figure: Figure, digits: usize) -> [String; 5] {
     let (difference, interval) = difference.map_or_else(
         || (format!("{:+.digits$}", other - one), "too few runs".to_owned()),
         |difference| {
-            let (low, high) = (difference.low, difference.high);
+            let low = difference.low;
+            let high = difference.high;
             (
                 format!("{:+.digits$}", difference.mean),
                 format!("{low:+.digits$} to {high:+.digits$}"),
@@ -356,7 +368,7 @@ impl Progress {
         }
     }
 
-    fn end(&self, (what, run): (&str, &EvalRun), console: &mut Console) -> Result<(), Failure> {
+    fn end(&self, what: &str, run: &EvalRun, console: &mut Console) -> Result<(), Failure> {
         if let Some(bar) = &self.bar {
             bar.inc(1);
         }

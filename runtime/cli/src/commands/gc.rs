@@ -22,7 +22,7 @@ pub(super) fn gc(common: &Common, dry_run: bool, console: &mut Console) -> Resul
         } else {
             let collecting = gc::offline(&setting.config, async |collector| {
                 let collected = collector.collect(dry_run).await;
-                collector.recorded((&Caller::owner(), dry_run), collected).await
+                collector.recorded(&Caller::owner(), dry_run, collected).await
             });
             collecting.await?
         };
@@ -61,11 +61,7 @@ fn told(gone: &Collection) -> String {
 }
 
 /// Keeps a job whatever its age, or lets go of it again.
-pub(super) fn keep(
-    common: &Common,
-    (job, is_kept): (&str, bool),
-    console: &mut Console,
-) -> Result<u8, Failure> {
+pub(super) fn keep(common: &Common, job: &str, is_kept: bool, console: &mut Console) -> Result<u8, Failure> {
     let setting = common.begin(None)?;
     blocking::block_on_all_cores(async {
         let job_id = prefix::job(&*connect::jobs(&setting).await?, job).await?;

@@ -168,7 +168,7 @@ pub(super) fn perform(common: &Common, command: HoldCommand, console: &mut Conso
             cuts_off,
         };
         let hold = colony.holds.hold(request).await?;
-        tell(&setting, (&hold, about.tenant), console)
+        tell(&setting, &hold, about.tenant, console)
     })
 }
 
@@ -243,7 +243,8 @@ fn tell_level(degradation: &Degradation, console: &mut Console) -> Result<u8, Fa
 /// Says what is held back, and how it goes on.
 fn tell(
     setting: &Setting,
-    (hold, tenant): (&Hold, Option<TenantId>),
+    hold: &Hold,
+    tenant: Option<TenantId>,
     console: &mut Console,
 ) -> Result<u8, Failure> {
     warn(hold.warning.as_deref());

@@ -36,24 +36,24 @@ pub(super) fn perform(common: &Common, command: JobCommand, console: &mut Consol
         JobCommand::Rows { job, format } => return super::rows::print(common, &job, format, console),
         JobCommand::Correct(arguments) => return super::rows::correct(common, &arguments, console),
         JobCommand::Resume { job, ending, model } => {
-            return run::resume(common, &job, None, model, (ending, console));
+            return run::resume(common, &job, None, model, ending, console);
         }
         JobCommand::Fork(arguments) => return run::fork(common, arguments, console),
         JobCommand::Cancel { job } => return run::cancel(common, &job, console),
         JobCommand::Compensate { job } => return run::compensate(common, &job, console),
-        JobCommand::Keep { job, release } => return gc::keep(common, (&job, !release), console),
-        JobCommand::Watch { job, from } => return run::watch(common, (&job, from), console),
+        JobCommand::Keep { job, release } => return gc::keep(common, &job, !release, console),
+        JobCommand::Watch { job, from } => return run::watch(common, &job, from, console),
         JobCommand::Answer { job, task, text } => {
-            return run::answer(common, (&job, &task), (text, console));
+            return run::answer(common, &job, &task, text, console);
         }
-        JobCommand::Budget { job, budget } => return run::top_up(common, &job, (&budget, console)),
+        JobCommand::Budget { job, budget } => return run::top_up(common, &job, &budget, console),
         JobCommand::Verdict(arguments) => return super::verdict::judge(common, arguments, console),
         JobCommand::Invalidate {
             job,
             work,
             because,
             ending,
-        } => return run::resume(common, &job, Some((&work, because)), None, (ending, console)),
+        } => return run::resume(common, &job, Some((&work, because)), None, ending, console),
         JobCommand::List { .. }
         | JobCommand::Show { .. }
         | JobCommand::Why { .. }
@@ -88,7 +88,7 @@ pub(super) fn perform(common: &Common, command: JobCommand, console: &mut Consol
             JobCommand::Show { job } => {
                 let job_id = prefix::job(&*jobs, &job).await?;
                 let call = common.call_for(job_id, &connect::record_dir(&setting));
-                show(&*jobs, (job_id, &call), console).await
+                show(&*jobs, job_id, &call, console).await
             }
             JobCommand::Why { job } => {
                 let job_id = prefix::job(&*jobs, &job).await?;
@@ -104,9 +104,9 @@ pub(super) fn perform(common: &Common, command: JobCommand, console: &mut Consol
                 ];
                 why::tell_differences(&jobs.compare(pair).await?, console)
             }
-            JobCommand::Events { job, from } => events(&*jobs, (&job, from), console).await,
+            JobCommand::Events { job, from } => events(&*jobs, &job, from, console).await,
             JobCommand::Transcript { job, task, step } => {
-                transcript::print(&*jobs, (&job, &task, step), console).await
+                transcript::print(&*jobs, &job, &task, step, console).await
             }
             _ => unreachable!("the first match returns for every other subcommand"),
         }
@@ -192,11 +192,7 @@ async fn list(jobs: &dyn JobReads, filter: JobFilter, console: &mut Console) -> 
     Ok(0)
 }
 
-async fn show(
-    jobs: &dyn JobReads,
-    (job_id, call): (JobId, &Call),
-    console: &mut Console,
-) -> Result<u8, Failure> {
+async fn show(jobs: &dyn JobReads, job_id: JobId, call: &Call, console: &mut Console) -> Result<u8, Failure> {
     let job = jobs.show(job_id).await?;
     let tasks = jobs.tasks(job_id).await?;
     let summed = tiers::summed(&tasks);
@@ -211,7 +207,7 @@ async fn show(
     }
     let next = next_of(jobs, &job, call).await?;
     let labels = view::trouble::labels(jobs, job_id, job.row.trouble.as_deref()).await;
-    show_head((&job, next), &labels, console)?;
+    show_head(&job, next, &labels, console)?;
     if let Some(parent) = job.row.parent() {
         console.line(format!("  parent     {parent}"))?;
     }
@@ -284,7 +280,8 @@ async fn next_of(jobs: &dyn JobReads, job: &JobView, call: &Call) -> Result<Opti
 }
 
 fn show_head(
-    (shown, next): (&JobView, Option<String>),
+    shown: &JobView,
+    next: Option<String>,
     labels: &view::trouble::TaskLabels,
     console: &mut Console,
 ) -> Result<(), Failure> {
@@ -379,7 +376,7 @@ async fn show_team(
             task.label.get_or_insert_with(|| words::shortened(assignment, 40));
         }
     }
-    show_tasks((job, &members), parked, console)?;
+    show_tasks(job, &members, parked, console)?;
     if members
         .iter()
         .all(|member| member.task.attempt <= 1 && member.task.child.is_none())
@@ -406,7 +403,8 @@ async fn show_team(
 }
 
 fn show_tasks(
-    (job, members): (&JobView, &[TeamMember]),
+    job: &JobView,
+    members: &[TeamMember],
     parked: &BTreeMap<TaskId, CallState>,
     console: &mut Console,
 ) -> Result<(), Failure> {
@@ -478,7 +476,7 @@ fn answer_of(task: &TaskRow) -> Option<String> {
     Some(words::shortened(answer, 80))
 }
 
-async fn events(jobs: &dyn JobReads, (job, from): (&str, u64), console: &mut Console) -> Result<u8, Failure> {
+async fn events(jobs: &dyn JobReads, job: &str, from: u64, console: &mut Console) -> Result<u8, Failure> {
     let job_id = prefix::job(jobs, job).await?;
     let mut next = from.max(1);
     loop {
@@ -499,7 +497,8 @@ async fn events(jobs: &dyn JobReads, (job, from): (&str, u64), console: &mut Con
 
 fn print_frame(frame: &Frame, console: &mut Console) -> Result<(), Failure> {
     for event in &frame.events {
-        let (at, fields) = (frame.at, fields(event));
+        let at = frame.at;
+        let fields = fields(event);
         console.line(format!("{:>6}  {at}  {:18} {fields}", frame.seq, event.kind()))?;
     }
     Ok(())

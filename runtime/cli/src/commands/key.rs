@@ -142,7 +142,7 @@ pub(super) fn perform(common: &Common, command: KeyCommand, console: &mut Consol
             }
         };
         match command {
-            KeyCommand::Create(asked) => create(&*keys, asked, (common.quiet, console)).await,
+            KeyCommand::Create(asked) => create(&*keys, asked, common.quiet, console).await,
             KeyCommand::List => list(&keys.list().await?, console),
             KeyCommand::Revoke { key } => revoke(&*keys, key, console).await,
         }
@@ -152,7 +152,8 @@ pub(super) fn perform(common: &Common, command: KeyCommand, console: &mut Consol
 async fn create(
     keys: &dyn KeyControl,
     asked: CreateArguments,
-    (is_quiet, console): (bool, &mut Console),
+    is_quiet: bool,
+    console: &mut Console,
 ) -> Result<u8, Failure> {
     let ends = |time: Millis| Timestamp(boot::clock().now().0.saturating_add(time.0));
     let made = keys.create(KeyRequest {
@@ -171,7 +172,9 @@ async fn create(
     console.line(&made.key)?;
     if !is_quiet {
         let id = &made.row.id;
-        let (role, tenant, end) = (role_of(&made.row), tenant_of(&made.row), end_of(&made.row));
+        let role = role_of(&made.row);
+        let tenant = tenant_of(&made.row);
+        let end = end_of(&made.row);
         notices::notice(&format!(
             "key {id}: {role}, {tenant}, {end}; the key is shown only once"
         ));

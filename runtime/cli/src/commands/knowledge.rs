@@ -74,11 +74,11 @@ pub(super) fn perform(
             says,
             supersedes,
         } => blocking::block_on(external::propose(setting, receipt, says, supersedes, console)),
-        KnowledgeCommand::Pin(asked) => blocking::block_on(pin(setting, (asked, true), console)),
-        KnowledgeCommand::Unpin(asked) => blocking::block_on(pin(setting, (asked, false), console)),
+        KnowledgeCommand::Pin(asked) => blocking::block_on(pin(setting, asked, true, console)),
+        KnowledgeCommand::Unpin(asked) => blocking::block_on(pin(setting, asked, false, console)),
         KnowledgeCommand::Consolidate { tenant } => blocking::block_on(consolidate(setting, tenant, console)),
         KnowledgeCommand::Skill { scope, out, tenant } => blocking::block_on(async {
-            skill::export(&*looked_at(setting, tenant).await?, (&scope, &out), console).await
+            skill::export(&*looked_at(setting, tenant).await?, &scope, &out, console).await
         }),
         KnowledgeCommand::Contribute(asked) => contribute(setting, asked, console),
         KnowledgeCommand::Revoke(asked) => blocking::block_on_all_cores(revoke(setting, asked, console)),
@@ -115,7 +115,7 @@ pub(super) fn perform(
             blocking::block_on(text_file::export(setting, &file, tenant, console))
         }
         KnowledgeCommand::Export { file, since, tenant } => {
-            export(setting, (&file, since.as_deref()), tenant, console)
+            export(setting, &file, since.as_deref(), tenant, console)
         }
     }
 }
@@ -375,7 +375,8 @@ const fn news(added: (bool, bool)) -> &'static str {
 
 async fn pin(
     setting: &Setting,
-    (asked, pinned): (PinArguments, bool),
+    asked: PinArguments,
+    pinned: bool,
     console: &mut Console,
 ) -> Result<u8, Failure> {
     let signal = find(&*looked_at(setting, asked.tenant.clone()).await?, &asked.signal).await?;
@@ -461,7 +462,8 @@ fn import(setting: &Setting, file: &Path, console: &mut Console) -> Result<u8, F
 /// Writes what a reader who works for a tenant may have, and has not got with an older export.
 fn export(
     setting: &Setting,
-    (file, since): (&Path, Option<&Path>),
+    file: &Path,
+    since: Option<&Path>,
     tenant: Option<TenantId>,
     console: &mut Console,
 ) -> Result<u8, Failure> {

@@ -34,7 +34,8 @@ pub(super) fn serve(common: &Common, tenant: Option<&TenantId>) -> Result<u8, Fa
         let mut signals = Signals::listen()?;
         let (requests, mut requested) = mpsc::channel::<oneshot::Sender<Result<Colony, UserError>>>(16);
         let connect: Connect = Arc::new(move || {
-            let (requests, (reply, colony)) = (requests.clone(), oneshot::channel());
+            let requests = requests.clone();
+            let (reply, colony) = oneshot::channel();
             Box::pin(async move {
                 let _ = requests.send(reply).await;
                 colony

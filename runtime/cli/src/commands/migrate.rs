@@ -78,7 +78,9 @@ pub(super) fn migrate(
 }
 
 fn show(report: &MigrateReport, console: &mut Console) -> Result<(), Failure> {
-    let (dir, database, summary) = (words::name(&report.data_dir), &report.database, &report.summary);
+    let dir = words::name(&report.data_dir);
+    let database = &report.database;
+    let summary = &report.summary;
     console.line(if summary.was_finished {
         format!("{dir} was already moved to {database}:")
     } else {

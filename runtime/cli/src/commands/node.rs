@@ -146,12 +146,12 @@ pub(super) fn perform(common: &Common, command: NodeCommand, console: &mut Conso
             NodeCommand::Ca(AuthorityCommand::Rotate) => rotate(&setting, console).await,
             NodeCommand::Drain { node } => drain(&setting, node, console).await,
             NodeCommand::Finalize => finalize(&setting, console).await,
-            NodeCommand::JoinToken(asked) => make_token(&setting, asked, (common.quiet, console)).await,
+            NodeCommand::JoinToken(asked) => make_token(&setting, asked, common.quiet, console).await,
             NodeCommand::Join {
                 address,
                 token,
                 place,
-            } => enter(&setting, (&address, &token), (place, console)).await,
+            } => enter(&setting, &address, &token, place, console).await,
             NodeCommand::Revoke { node } => revoke(&setting, node, console).await,
             NodeCommand::List => list(&rows(&setting).await?, console),
         }
@@ -167,11 +167,12 @@ async fn begin(setting: &Setting, place: PlaceArguments, console: &mut Console) 
     if Credentials::open(&folder, boot::clock())?.is_none() {
         settle_listen(config, place.listen, None).await?;
     }
-    let credentials = Credentials::create(&folder, (node, &name), boot::clock())?;
+    let credentials = Credentials::create(&folder, node, &name, boot::clock())?;
     tell(
         &credentials,
         "is the certificate authority of a new fleet",
-        (setting, console),
+        setting,
+        console,
     )?;
     if !console.is_json() {
         let next = setting.call.command("node join-token");
@@ -182,8 +183,10 @@ async fn begin(setting: &Setting, place: PlaceArguments, console: &mut Console) 
 
 async fn enter(
     setting: &Setting,
-    keeper: (&str, &str),
-    (place, console): (PlaceArguments, &mut Console),
+    address: &str,
+    token: &str,
+    place: PlaceArguments,
+    console: &mut Console,
 ) -> Result<u8, Failure> {
     let config = &setting.config;
     check_no_cluster(config)?;
@@ -194,8 +197,8 @@ async fn enter(
     let name = place.name.or_else(|| known.as_ref().map(Credentials::name));
     let name = name.unwrap_or_else(|| usual_name(node));
     settle_listen(config, place.listen, known.as_ref()).await?;
-    let joined = join(&folder, keeper, (node, &name), boot::clock()).await?;
-    tell(&joined, "has joined the fleet", (setting, console))
+    let joined = join(&folder, address, token, node, &name, boot::clock()).await?;
+    tell(&joined, "has joined the fleet", setting, console)
 }
 
 /// Returns whether the data directory is that of a cluster's node.
@@ -242,7 +245,8 @@ async fn drain(setting: &Setting, node: Option<String>, console: &mut Console) -
     if console.is_json() {
         console.document(&drained)?;
     } else {
-        let (name, jobs) = (words::name(&drained.name), words::counted(drained.jobs, "job"));
+        let name = words::name(&drained.name);
+        let jobs = words::counted(drained.jobs, "job");
         console.line(format!(
             "node {name} handed over {jobs}, and accepts none until it is restarted"
         ))?;
@@ -276,7 +280,7 @@ async fn settle_listen(
         // A daemon may be allowed more than this command.
         let is_final = |error: &io::Error| error.kind() != io::ErrorKind::PermissionDenied;
         if let Some(error) = TcpListener::bind(place).await.err().filter(is_final) {
-            return Err(fleet::taken(place, (&error, key)));
+            return Err(fleet::taken(place, &error, key));
         }
     }
     match listen {
@@ -294,9 +298,11 @@ fn usual_name(node: u64) -> String {
 fn tell(
     credentials: &Credentials,
     what: &str,
-    (setting, console): (&Setting, &mut Console),
+    setting: &Setting,
+    console: &mut Console,
 ) -> Result<u8, Failure> {
-    let (node, name) = (format!("{:016x}", credentials.node()), credentials.name());
+    let node = format!("{:016x}", credentials.node());
+    let name = credentials.name();
     if console.is_json() {
         console.document(&json!({ "node": node, "name": name }))?;
         return Ok(0);
@@ -312,7 +318,8 @@ fn tell(
 async fn make_token(
     setting: &Setting,
     asked: TokenArguments,
-    (is_quiet, console): (bool, &mut Console),
+    is_quiet: bool,
+    console: &mut Console,
 ) -> Result<u8, Failure> {
     let request = JoinTokenRequest {
         valid: asked.valid,
@@ -499,7 +506,8 @@ fn list_cluster(rows: &[FleetNode], console: &mut Console) -> Result<u8, Failure
 }
 
 fn state_of(row: &FleetNode) -> String {
-    let (state, problem) = (word_of(row.state), row.problem.as_ref());
+    let state = word_of(row.state);
+    let problem = row.problem.as_ref();
     problem.map_or_else(|| state.to_owned(), |problem| format!("{state}: {problem}"))
 }
 

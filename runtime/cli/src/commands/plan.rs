@@ -59,8 +59,9 @@ pub(super) fn plan(common: &Common, arguments: PlanArguments, console: &mut Cons
 async fn forecast_of(setting: &Setting, mut spec: JobSpec) -> Result<Forecast, Failure> {
     let roles = bundles::of_job(&spec)?;
     if let Some(place) = Workplace::with_daemon(setting).await? {
-        let here = (&**roles.bundle(), &*connect::record_dir(setting));
-        let spec = place.addressed(spec, here).await?;
+        let spec = place
+            .addressed(spec, &**roles.bundle(), &*connect::record_dir(setting))
+            .await?;
         return Ok(place.control.forecast(spec).await?);
     }
     let listing = listing(setting, &spec)?;
@@ -186,7 +187,8 @@ fn print(forecast: &Forecast, rows: Option<u64>, console: &mut Console) -> Resul
         let parts = counted(forecast.parts, "part");
         documents = format!("{documents} in {parts} (`work.chunk_bytes` sets their size)");
     }
-    let (usual, most) = (cost(Some(&forecast.usual)), cost(forecast.most.as_ref()));
+    let usual = cost(Some(&forecast.usual));
+    let most = cost(forecast.most.as_ref());
     console.line(match rows {
         Some(rows) => format!(
             "{}, if none is reused; `anthill run --sample 20` measures their cost",

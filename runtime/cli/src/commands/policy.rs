@@ -251,7 +251,8 @@ fn test(sources: &Sources, console: &mut Console) -> Result<(), Failure> {
     sources.require_file()?;
     sources.require_valid()?;
     let no_rules = PolicyFile::default();
-    let (mut results, mut failed) = (Vec::new(), 0);
+    let mut results = Vec::new();
+    let mut failed = 0;
     for (source, of_bundle) in [
         (&sources.operator, &no_rules),
         (&sources.bundle, &sources.bundle.file),
@@ -276,10 +277,8 @@ fn test(sources: &Sources, console: &mut Console) -> Result<(), Failure> {
             }
         }
     }
-    let (total, passed) = (
-        words::counted(results.len() as u64, "test"),
-        results.len() - failed,
-    );
+    let total = words::counted(results.len() as u64, "test");
+    let passed = results.len() - failed;
     if console.is_json() {
         console.document(&json!({ "passed": passed, "failed": failed, "tests": results }))?;
     } else {

@@ -23,7 +23,8 @@ pub(super) async fn job(jobs: &dyn JobReads, beginning: &str) -> Result<JobId, F
         };
     }
     let wanted = normalized(beginning, JobId::PREFIX);
-    let (mut found, mut named): (Option<JobId>, Option<JobId>) = (None, None);
+    let mut found: Option<JobId> = None;
+    let mut named: Option<JobId> = None;
     let mut filter = JobFilter {
         rows_max: PAGE_ROWS,
         ..JobFilter::default()

@@ -63,22 +63,23 @@ pub(super) fn perform(common: &Common, command: RoleCommand, console: &mut Conso
         ));
     }
     let file = (input.or_else(|| list.clone()), list.is_some());
-    let bundle = with_given(Bundle::clone(roles.bundle()), &role, (file.0.as_deref(), file.1))?;
+    let bundle = with_given(Bundle::clone(roles.bundle()), &role, file.0.as_deref(), file.1)?;
     let input = file.0;
-    let spec = spec((&bundle, &role), input.as_deref(), (goal, model))?;
+    let spec = spec(&bundle, &role, input.as_deref(), goal, model)?;
     let config = common.begin(None)?.config;
     if spec.draft {
         notices::notice(DRAFT_NOTICE);
     }
     let opened = (bundle, ProgramFiles::clone(roles.files()));
-    blocking::block_on_all_cores(async { Box::pin(carry_out(&config, (spec, &role), opened, console)).await })
+    blocking::block_on_all_cores(async { Box::pin(carry_out(&config, spec, &role, opened, console)).await })
 }
 
 /// The same bundle, in which a role hands the file in where the tried one works on the outputs of others.
 fn with_given(
     mut bundle: Bundle,
     name: &str,
-    (input, is_list): (Option<&Path>, bool),
+    input: Option<&Path>,
+    is_list: bool,
 ) -> Result<Bundle, UserError> {
     let refused = |message: String| Err(UserError::new(&codes::USAGE, message));
     let Some(role) = bundle.roles.get(name).filter(|role| !role.is_of_tool()) else {
@@ -153,9 +154,11 @@ fn with_given(
 
 /// A job of which the tried role does all the work.
 fn spec(
-    (bundle, name): (&Bundle, &str),
+    bundle: &Bundle,
+    name: &str,
     input: Option<&Path>,
-    (goal, model): (Option<String>, Option<anthill_contracts::id::ModelName>),
+    goal: Option<String>,
+    model: Option<anthill_contracts::id::ModelName>,
 ) -> Result<JobSpec, UserError> {
     let role = bundle.role(name).map(|role| role.input).unwrap_or_default();
     let nodes = match role {
@@ -203,7 +206,8 @@ fn spec(
 
 async fn carry_out(
     config: &Config,
-    (spec, role): (JobSpec, &str),
+    spec: JobSpec,
+    role: &str,
     opened: (Bundle, ProgramFiles),
     console: &mut Console,
 ) -> Result<u8, Failure> {
@@ -223,7 +227,7 @@ async fn carry_out(
     let jobs = node.jobs();
     let tasks = jobs.tasks(job_id).await?;
     let own: Vec<&TaskRow> = tasks.iter().filter(|task| task.node == "try").collect();
-    tell(&*jobs, (job_id, &own, &end), &talk, console).await?;
+    tell(&*jobs, job_id, &own, &end, &talk, console).await?;
     if end.status == JobStatus::Succeeded {
         return Ok(0);
     }
@@ -245,7 +249,9 @@ async fn carry_out(
 /// Prints what was said, and what came of it.
 async fn tell(
     jobs: &dyn JobReads,
-    (job_id, tasks, end): (JobId, &[&TaskRow], &JobEnd),
+    job_id: JobId,
+    tasks: &[&TaskRow],
+    end: &JobEnd,
     talk: &Talk,
     console: &mut Console,
 ) -> Result<(), Failure> {
@@ -265,8 +271,15 @@ async fn tell(
     }
     if lines.is_empty() {
         for task in tasks {
-            let asked = (&*job_id.to_string(), &*task.task_id.to_string(), None);
-            match transcript::print(jobs, asked, console).await {
+            match transcript::print(
+                jobs,
+                &*job_id.to_string(),
+                &*task.task_id.to_string(),
+                None,
+                console,
+            )
+            .await
+            {
                 Err(Failure::UserError(problem)) if problem.code == &codes::STEP_NOT_FOUND => {}
                 told => drop(told?),
             }

@@ -110,8 +110,10 @@ pub(super) fn perform(
                 if let Some(dir) = &arguments.evals {
                     arguments.candidate = Some(version_in(&colony, dir, &arguments).await?);
                     let exit = Box::pin(eval::run(
-                        (&setting, common.quiet),
-                        (&evals::ready(dir, dir, None)?, 1),
+                        &setting,
+                        common.quiet,
+                        &evals::ready(dir, dir, None)?,
+                        1,
                         console,
                     ))
                     .await?;
@@ -154,7 +156,8 @@ fn request(arguments: StartArguments) -> Result<RolloutRequest, UserError> {
 
 /// Returns the candidate, and fails unless a directory holds exactly that version.
 async fn version_in(colony: &Colony, dir: &Path, arguments: &StartArguments) -> Result<String, UserError> {
-    let (name, rows) = (&arguments.name, colony.bundles.list().await?);
+    let name = &arguments.name;
+    let rows = colony.bundles.list().await?;
     let is_meant = |number: u64, address: String| {
         arguments
             .candidate
@@ -302,10 +305,8 @@ fn show(rollout: &Rollout, report: Option<&ShadowReport>, console: &mut Console)
 }
 
 fn figures(heads: [&str; 2], tallies: [Tally; 2], console: &mut Console) -> Result<(), Failure> {
-    let ([one, other], mut table) = (
-        tallies.map(|tally| tally.figures()),
-        tables::table(["FIGURE", heads[0], heads[1]]),
-    );
+    let [one, other] = tallies.map(|tally| tally.figures());
+    let mut table = tables::table(["FIGURE", heads[0], heads[1]]);
     for (name, (one, other)) in Tally::FIGURES.iter().zip(one.into_iter().zip(other)) {
         table.add_row([name.to_lowercase(), one, other]);
     }

@@ -86,7 +86,7 @@ pub(super) fn run(
     let audience = Audience::of(console, common.quiet);
     blocking::block_on_all_cores(async {
         let check = || check_models(&setting.config, &spec).map(|()| setting.config.clone());
-        let mut session = Session::open(&setting, (audience, console), check).await?;
+        let mut session = Session::open(&setting, audience, console, check).await?;
         if asks_for_metrics {
             session.account_for_metrics();
         }
@@ -239,7 +239,8 @@ pub(super) fn resume(
     job: &str,
     wrong: Option<(&str, String)>,
     model: Option<ModelName>,
-    (ending, console): (RunOptions, &mut Console),
+    ending: RunOptions,
+    console: &mut Console,
 ) -> Result<u8, Failure> {
     let asks_for_metrics = ending.metrics_addr.is_some();
     let setting = common.begin(ending.metrics_addr)?;
@@ -257,7 +258,7 @@ pub(super) fn resume(
             None => None,
         };
         drop(jobs);
-        let mut session = Session::open(&setting, (audience, console), || setting.config_for(job_id)).await?;
+        let mut session = Session::open(&setting, audience, console, || setting.config_for(job_id)).await?;
         session.is_strict = ending.strict;
         if asks_for_metrics {
             session.account_for_metrics();
@@ -297,10 +298,9 @@ pub(super) fn fork(common: &Common, arguments: ForkArguments, console: &mut Cons
             model: arguments.model,
             live: arguments.live,
         };
-        let session =
-            Session::open(&setting, (audience, &mut *console), || setting.config_for(parent)).await?;
+        let session = Session::open(&setting, audience, &mut *console, || setting.config_for(parent)).await?;
         let mut comparison = None;
-        let exit = Box::pin(session.fork((parent, request), arguments.out, &mut comparison)).await;
+        let exit = Box::pin(session.fork(parent, request, arguments.out, &mut comparison)).await;
         match comparison {
             Some(comparison) if console.is_json() => console.object(&json!({ "comparison": comparison }))?,
             Some(comparison) => drop(
@@ -317,8 +317,10 @@ pub(super) fn fork(common: &Common, arguments: ForkArguments, console: &mut Cons
 /// Answers the question of a task.
 pub(super) fn answer(
     common: &Common,
-    (job, task): (&str, &str),
-    (text, console): (String, &mut Console),
+    job: &str,
+    task: &str,
+    text: String,
+    console: &mut Console,
 ) -> Result<u8, Failure> {
     let setting = common.begin(None)?;
     let audience = Audience::of(console, common.quiet);
@@ -329,7 +331,7 @@ pub(super) fn answer(
         drop(jobs);
         let Some(place) = Workplace::with_daemon(&setting).await? else {
             let how = Continuation::Answer(task_id, text);
-            return go_on(&setting, (job_id, how), (audience, console)).await;
+            return go_on(&setting, job_id, how, audience, console).await;
         };
         setting.reject_typed_policy()?;
         place.control.answer(job_id, task_id, text).await?;
@@ -353,7 +355,8 @@ pub(super) fn answer(
 pub(super) fn top_up(
     common: &Common,
     job: &str,
-    (budget, console): (&[BudgetFlag], &mut Console),
+    budget: &[BudgetFlag],
+    console: &mut Console,
 ) -> Result<u8, Failure> {
     let setting = common.begin(None)?;
     let budget = job_file::raised_limits(budget)?;
@@ -365,7 +368,7 @@ pub(super) fn top_up(
                 budget,
                 ..Resumption::default()
             });
-            return go_on(&setting, (job_id, how), (audience, console)).await;
+            return go_on(&setting, job_id, how, audience, console).await;
         };
         setting.reject_typed_policy()?;
         let budget = budget.unwrap_or_default();
@@ -383,10 +386,12 @@ pub(super) fn top_up(
 /// Carries a job on in this process: without a daemon, none would go on with what has changed.
 pub(super) async fn go_on(
     setting: &Setting,
-    (job_id, how): (JobId, Continuation),
-    (audience, console): (Audience, &mut Console),
+    job_id: JobId,
+    how: Continuation,
+    audience: Audience,
+    console: &mut Console,
 ) -> Result<u8, Failure> {
-    let session = Session::open(setting, (audience, console), || setting.config_for(job_id)).await?;
+    let session = Session::open(setting, audience, console, || setting.config_for(job_id)).await?;
     Box::pin(session.resume(job_id, how, None)).await
 }
 
@@ -396,7 +401,7 @@ pub(super) fn compensate(common: &Common, job: &str, console: &mut Console) -> R
     let audience = Audience::of(console, common.quiet);
     blocking::block_on_all_cores(async {
         let job_id = prefix::job(&*connect::jobs(&setting).await?, job).await?;
-        let session = Session::open(&setting, (audience, console), || setting.config_for(job_id)).await?;
+        let session = Session::open(&setting, audience, console, || setting.config_for(job_id)).await?;
         Box::pin(session.compensate(job_id)).await
     })
 }
@@ -404,7 +409,8 @@ pub(super) fn compensate(common: &Common, job: &str, console: &mut Console) -> R
 /// Shows what happens to a job until its run ends.
 pub(super) fn watch(
     common: &Common,
-    (job, from): (&str, Option<u64>),
+    job: &str,
+    from: Option<u64>,
     console: &mut Console,
 ) -> Result<u8, Failure> {
     let mut setting = common.begin(None)?;
@@ -413,12 +419,7 @@ pub(super) fn watch(
         let jobs = connect::jobs(&setting).await?;
         let job_id = prefix::job(&*jobs, job).await?;
         setting.call = common.call_for(job_id, &connect::record_dir(&setting));
-        Box::pin(watching::watch(
-            (&setting, &*jobs),
-            (job_id, from),
-            (audience, console),
-        ))
-        .await
+        Box::pin(watching::watch(&setting, &*jobs, job_id, from, audience, console)).await
     })
 }
 

@@ -73,7 +73,7 @@ pub(super) fn perform(common: &Common, command: ToolCommand, console: &mut Conso
     let setting = common.begin(None)?;
     let audience = Audience::of(console, true);
     blocking::block_on_all_cores(async {
-        let session = Session::open(&setting, (audience, console), || Ok(setting.config.clone())).await?;
+        let session = Session::open(&setting, audience, console, || Ok(setting.config.clone())).await?;
         Box::pin(session.try_tool(spec)).await
     })
 }

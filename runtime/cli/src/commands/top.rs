@@ -88,7 +88,9 @@ async fn live(colony: &Colony, mut state: State) -> Result<u8, Failure> {
                 }
             }
             _ = looks.tick(), if asking.is_empty() => {
-                let (colony, wanted, now) = (colony.clone(), state.wanted(), clock.now());
+                let colony = colony.clone();
+                let wanted = state.wanted();
+                let now = clock.now();
                 asking.spawn(async move { ask(&colony, wanted, now).await });
             }
             () = signals.next() => return Ok(KILLED_EXIT),

@@ -16,7 +16,9 @@ use crate::words;
 /// Prints the steps of one task, or one of them.
 pub(super) async fn print(
     jobs: &dyn JobReads,
-    (job, task, wanted): (&str, &str, Option<u32>),
+    job: &str,
+    task: &str,
+    wanted: Option<u32>,
     console: &mut Console,
 ) -> Result<u8, Failure> {
     let job_id = prefix::job(jobs, job).await?;

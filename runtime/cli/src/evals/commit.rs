@@ -15,7 +15,8 @@ use tempfile::TempDir;
 /// Writes out what a bundle's folder held at a commit of its repository. It goes when the answer is dropped.
 pub fn at_commit(bundle: &Path, commit: &Path) -> Result<TempDir, UserError> {
     let refused = |why: &dyn Display| {
-        let (bundle, commit) = (bundle.display(), commit.display());
+        let bundle = bundle.display();
+        let commit = commit.display();
         let message = format!(
             "invalid bundle `{commit}`: expected a directory, or a commit that contains `{bundle}` ({why})"
         );

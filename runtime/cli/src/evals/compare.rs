@@ -117,7 +117,8 @@ fn of_differences(differences: &[f64]) -> Option<Interval> {
     if differences.len() < PAIRS_MIN {
         return None;
     }
-    let (count, mean) = (differences.len() as f64, mean(differences.iter().copied()));
+    let count = differences.len() as f64;
+    let mean = mean(differences.iter().copied());
     let squares: f64 = differences.iter().map(|value| (value - mean).powi(2)).sum();
     let error = (squares / (count - 1.0) / count).sqrt();
     let half = quantile(count - 1.0) * error;

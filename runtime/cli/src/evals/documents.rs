@@ -122,7 +122,8 @@ fn with_order_in_params(job: &JobSpec, lot: u64) -> Option<(JobSpec, String)> {
 /// one; where it has no documents, or has a workspace, a text of its `params` does. Nothing where there is none that could.
 pub(super) async fn with_order(
     job: &JobSpec,
-    (data_dir, folder): (&Path, &Path),
+    data_dir: &Path,
+    folder: &Path,
     lot: u64,
 ) -> Result<Option<(JobSpec, String)>, Failure> {
     if job.inputs.is_empty() || job.workspace.is_some() {

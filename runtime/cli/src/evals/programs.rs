@@ -36,7 +36,8 @@ impl Programs for TroubledPrograms {
         if !variables.iter().any(|(name, _)| *name == TASK_VARIABLE) {
             return Ok(process);
         }
-        let (name, strikes) = (program.argv.join(" "), Arc::clone(&self.strikes));
+        let name = program.argv.join(" ");
+        let strikes = Arc::clone(&self.strikes);
         let troubled: Box<dyn Process> = match program.speaks {
             Speech::Json => Box::new(Speaker {
                 process,
@@ -115,7 +116,7 @@ impl Process for Filter {
                     end => break end,
                 }
             };
-            let (lines, end) = arrived((&self.strikes, &self.name), lines, end);
+            let (lines, end) = arrived(&self.strikes, &self.name, lines, end);
             self.arrived = lines.into_iter().map(Heard::Line).chain([end.clone()]).collect();
             self.arrived.pop_front().unwrap_or(end)
         })
@@ -127,7 +128,7 @@ impl Process for Filter {
 }
 
 /// What arrives of the lines of a filter, and of its end.
-fn arrived((strikes, name): (&Strikes, &str), lines: Vec<Vec<u8>>, end: Heard) -> (Vec<Vec<u8>>, Heard) {
+fn arrived(strikes: &Strikes, name: &str, lines: Vec<Vec<u8>>, end: Heard) -> (Vec<Vec<u8>>, Heard) {
     let has_worked = matches!(&end, Heard::Ended(exit) if exit.code == Some(0) && !exit.is_cut);
     if !has_worked {
         return (lines, end);

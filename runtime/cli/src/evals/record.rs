@@ -57,7 +57,7 @@ pub async fn record(
     if !places.is_empty() {
         job_file::place_inputs(&mut job.spec, Path::new(""), places)?;
     }
-    let (inputs, copied) = inputs((&job.spec, &job.documents), (&bundle, &name), config).await?;
+    let (inputs, copied) = inputs(&job.spec, &job.documents, &bundle, &name, config).await?;
     job.spec.inputs = inputs;
     let text = job.into_file()?;
     documents::write(&out, text.as_bytes()).await?;
@@ -99,8 +99,10 @@ fn place_of(out: &Path) -> Result<(PathBuf, String), UserError> {
 
 /// The inputs of the eval, and how many documents were copied for it.
 async fn inputs(
-    (spec, read): (&JobSpec, &BTreeMap<String, Digest>),
-    (bundle, name): (&Path, &str),
+    spec: &JobSpec,
+    read: &BTreeMap<String, Digest>,
+    bundle: &Path,
+    name: &str,
     config: &Config,
 ) -> Result<(Vec<InputSpec>, usize), Failure> {
     if spec.inputs.is_empty() {

@@ -33,13 +33,13 @@ impl Toolbox for TroubledToolbox {
             }
             let own = context.own.tools.get(&tool).cloned();
             let output = self.toolbox.run(context, call).await;
-            arrived(&self.strikes, (&tool, own.as_deref()), output)
+            arrived(&self.strikes, &tool, own.as_deref(), output)
         })
     }
 }
 
 /// What arrives of the outcome of a tool, which may be one of the bundle. It has done its work in any case.
-fn arrived(strikes: &Strikes, (tool, own): (&str, Option<&OwnTool>), mut output: ToolOutput) -> ToolOutput {
+fn arrived(strikes: &Strikes, tool: &str, own: Option<&OwnTool>, mut output: ToolOutput) -> ToolOutput {
     if !output.ok {
         return output;
     }

@@ -73,9 +73,11 @@ struct Proof {
 
 /// The report on a job whose result these files hold.
 pub(crate) fn of(
-    (row, effects): (&JobRow, &Effects),
+    row: &JobRow,
+    effects: &Effects,
     bundle: Option<&BundleRef>,
-    (question, files): (Digest, &[(String, Digest)]),
+    question: Digest,
+    files: &[(String, Digest)],
 ) -> Result<ResultFile, UserError> {
     let report = Report {
         job_id: row.job_id,
@@ -112,7 +114,7 @@ pub(crate) fn of(
 
 /// Whether the report of a folder, as it was written, says that this file of it is the result of the same question; it
 /// speaks for itself too.
-pub(crate) fn vouches(folder: &Path, (name, content): (&str, Digest), question: Digest) -> bool {
+pub(crate) fn vouches(folder: &Path, name: &str, content: Digest, question: Digest) -> bool {
     let path = folder.join(REPORT);
     let is_small = fs::metadata(&path).is_ok_and(|file| file.is_file() && file.len() <= BYTES_MAX);
     let json = is_small.then(|| fs::read_to_string(&path).ok()).flatten();

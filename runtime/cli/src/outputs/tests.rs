@@ -255,8 +255,9 @@ fn a_folder_that_another_job_has_taken_since_is_left_to_it() {
         folders: VecDeque::new(),
         config: None,
     };
-    let new = |record: &Record, goal: &str| record.of_new((&asking(goal, place.path()), own()), None);
-    let (mine, other) = (new(&record, "why?"), new(&record, "how?"));
+    let new = |record: &Record, goal: &str| record.of_new(&asking(goal, place.path()), own(), None);
+    let mine = new(&record, "why?");
+    let other = new(&record, "how?");
     assert_eq!(mine.folder, other.folder, "neither has it yet");
     let mut taken = Folder::new(real(&other.folder), true);
     let job = JobId::from_bytes([9; 16]);
@@ -306,7 +307,8 @@ fn several_writers_lose_nothing_of_each_other() {
 #[tokio::test]
 async fn inputs_that_go_elsewhere_go_without_what_is_our_own() {
     let place = tempfile::tempdir().expect("a folder");
-    let (data, made) = (place.path().join("da[ta] *"), place.path().join("results"));
+    let data = place.path().join("da[ta] *");
+    let made = place.path().join("results");
     for folder in [&data, &made] {
         fs::create_dir(folder).expect("a folder");
     }

@@ -76,10 +76,7 @@ impl Approver {
             };
             say("");
             say(&view::call::sheet(&view, job).join("\n"));
-            match self
-                .settle((&mut prompt, place), (approval_id, &view), call)
-                .await
-            {
+            match self.settle(&mut prompt, place, approval_id, &view, call).await {
                 Asked::Deferred => {}
                 asked => return Ok(asked),
             }
@@ -90,8 +87,10 @@ impl Approver {
     /// Asks about one call until an answer is accepted, or the person gives up.
     async fn settle(
         &mut self,
-        (prompt, place): (&mut Prompt, &Workplace),
-        (approval_id, view): (ApprovalId, &CallView),
+        prompt: &mut Prompt,
+        place: &Workplace,
+        approval_id: ApprovalId,
+        view: &CallView,
         call: &Call,
     ) -> Asked {
         let mut arguments = view.arguments.clone();

@@ -61,6 +61,7 @@ fn line(view: &CallView) -> String {
 }
 
 fn failure(undo: &CallView) -> String {
-    let (row, state) = (&undo.row, view::call::state(undo.row.state));
+    let row = &undo.row;
+    let state = view::call::state(undo.row.state);
     format!("  `{}` {state}: {}", row.tool, exact::line(&row.detail))
 }

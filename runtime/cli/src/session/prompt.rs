@@ -64,7 +64,8 @@ pub(super) fn say(text: &str) {
 
 /// Reads a line without its end. It bypasses the buffer of `Stdin`, which would keep input that was typed ahead.
 async fn read_line() -> Option<Vec<u8>> {
-    let (stdin, mut line) = (io::stdin(), Vec::new());
+    let stdin = io::stdin();
+    let mut line = Vec::new();
     loop {
         let ready = poll(
             &mut [PollFd::new(&stdin, PollFlags::IN)],

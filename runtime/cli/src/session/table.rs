@@ -67,9 +67,11 @@ impl TableOutput {
             .and_then(|()| Digest::of_reader(&file))
             .map_err(refused)?;
         let report = report::of(
-            (job, &Effects::read(jobs, job).await?),
+            job,
+            &Effects::read(jobs, job).await?,
             spec.bundle.as_ref(),
-            (target.asked, &[(name.clone(), content)]),
+            target.asked,
+            &[(name.clone(), content)],
         )?;
         Ok(Some(Self {
             name,

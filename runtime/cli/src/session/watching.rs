@@ -37,7 +37,8 @@ pub(super) struct Stop {
 /// Shows what happens until the run ends. The first signal stops the job in order and the second one ends the process;
 /// without a way to stop the job, the first one ends the watching, and the answer is `None`.
 pub(super) async fn until_end(
-    (view, console): (&mut View, &mut Console),
+    view: &mut View,
+    console: &mut Console,
     mut updates: JobUpdates,
     stop: Option<Stop>,
 ) -> Result<Option<JobEnd>, Failure> {
@@ -74,7 +75,8 @@ pub(super) async fn until_end(
 pub(super) async fn show_past(
     jobs: &dyn JobReads,
     view: &mut View,
-    (job_id, last_seq): (JobId, u64),
+    job_id: JobId,
+    last_seq: u64,
 ) -> Result<(), Failure> {
     while view.progress().last_seq() < last_seq {
         let from = view.progress().last_seq() + 1;
@@ -92,17 +94,18 @@ pub(super) async fn show_past(
 /// Returns the summary of a job, with its effects and open questions.
 pub(super) async fn summary(
     jobs: &dyn JobReads,
-    (row, call): (&JobRow, &Call),
+    row: &JobRow,
+    call: &Call,
     result: Option<ResultSummary>,
 ) -> Result<Summary, UserError> {
-    let mut summary = Summary::new((row, call), result).asking(questions(jobs, (row, call)).await);
+    let mut summary = Summary::new((row, call), result).asking(questions(jobs, row, call).await);
     summary.effects = Effects::read(jobs, row).await?;
     summary.task_labels = crate::view::trouble::labels(jobs, row.job_id, row.trouble.as_deref()).await;
     Ok(summary)
 }
 
 /// What a job asks people that waits only for people. Where that cannot be read, the job's row tells the rest.
-async fn questions(jobs: &dyn JobReads, (row, call): (&JobRow, &Call)) -> Vec<OpenQuestion> {
+async fn questions(jobs: &dyn JobReads, row: &JobRow, call: &Call) -> Vec<OpenQuestion> {
     if row.reason != Some(ReasonCode::Unanswered) && !ledger::is_parked(row.reason) {
         return Vec::new();
     }
@@ -123,28 +126,29 @@ pub(super) async fn curve(jobs: &dyn JobReads, row: &JobRow) -> Vec<f64> {
 
 /// What is said where the watching ends before the job.
 pub(super) fn goes_on(job_id: JobId, call: &Call) -> String {
-    let (watch, cancel) = (
-        call.command(&format!("job watch {job_id}")),
-        call.command(&format!("job cancel {job_id}")),
-    );
+    let watch = call.command(&format!("job watch {job_id}"));
+    let cancel = call.command(&format!("job cancel {job_id}"));
     format!("{job_id} was not stopped; watch it with `{watch}` or cancel it with `{cancel}`")
 }
 
 /// Shows a job from a frame on, by default from the next one, until its run ends. Answers with the exit code that says
 /// how it stands. Writes nothing and stops nothing.
 pub(crate) async fn watch(
-    (setting, jobs): (&Setting, &dyn JobReads),
-    (job_id, from_seq): (JobId, Option<u64>),
-    (audience, console): (Audience, &mut Console),
+    setting: &Setting,
+    jobs: &dyn JobReads,
+    job_id: JobId,
+    from_seq: Option<u64>,
+    audience: Audience,
+    console: &mut Console,
 ) -> Result<u8, Failure> {
     let mut view = View::new(audience, setting.bars.clone());
     let begin = match from_seq {
         Some(seq) => seq.max(1),
         None => jobs.show(job_id).await?.row.seq + 1,
     };
-    show_past(jobs, &mut view, (job_id, begin - 1)).await?;
+    show_past(jobs, &mut view, job_id, begin - 1).await?;
     let updates = jobs.watch(job_id, begin).await?;
-    let end = until_end((&mut view, &mut *console), updates, None).await;
+    let end = until_end(&mut view, &mut *console, updates, None).await;
     view.close();
     let Some(end) = end? else {
         view.say(&goes_on(job_id, &setting.call));
@@ -154,7 +158,7 @@ pub(crate) async fn watch(
         return Err(problem.into());
     }
     let row = jobs.show(job_id).await?.row;
-    let shown = summary(jobs, (&row, &setting.call), None).await?.print(console);
+    let shown = summary(jobs, &row, &setting.call, None).await?.print(console);
     let exit = verdict(&row)?;
     match view.lost().map_or(shown, Err) {
         Ok(()) | Err(Failure::ReaderGone) => Ok(exit),

@@ -77,7 +77,8 @@ impl Score {
             unaided,
             ..
         } = sums;
-        let (treated, controls) = (mean(*with), mean(*control));
+        let treated = mean(*with);
+        let controls = mean(*control);
         let gain_unknown = match (with.tasks, control.tasks) {
             (0, 0) => Some(Unknown::NotUsed),
             (_, 0) => Some(Unknown::NoControls),

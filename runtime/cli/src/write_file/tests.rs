@@ -58,7 +58,8 @@ fn a_file_is_replaced_whole_and_keeps_its_mode() {
 #[test]
 fn a_new_file_has_the_mode_of_one_that_a_shell_makes() {
     let folder = folder();
-    let (path, other) = (folder.path().join("file"), folder.path().join("other"));
+    let path = folder.path().join("file");
+    let other = folder.path().join("other");
     write(&path, b"new").expect("it is written");
     fs::write(&other, "").expect("a file");
     assert_eq!(mode(&path), mode(&other));

@@ -76,7 +76,7 @@ async fn nodes_of_one_fleet_meet_and_others_are_told_why_not() {
 #[tokio::test]
 async fn a_certificate_that_has_ended_and_a_wrong_clock_are_told_on_both_sides() {
     let clock = ManualClock::at(NOW);
-    let created = Credentials::create(&folder(), (1, "one"), Arc::clone(&clock) as _);
+    let created = Credentials::create(&folder(), 1, "one", Arc::clone(&clock) as _);
     let keeper = created.expect("the folder is new");
     let node = enrol(&keeper, 2, Arc::clone(&clock) as _);
     let alert = "the other node reports that this node's certificate has expired";
@@ -114,7 +114,8 @@ async fn a_certificate_that_has_ended_and_a_wrong_clock_are_told_on_both_sides()
 #[tokio::test]
 async fn a_node_that_came_back_with_another_key_is_known_by_the_old_one_no_more() {
     let nodes = fleet(2);
-    let (keeper, old) = (&nodes[0], &nodes[1]);
+    let keeper = &nodes[0];
+    let old = &nodes[1];
     check(old, keeper, ["", ""]).await;
     let new = enrol(keeper, 2, ManualClock::at(Timestamp(NOW.0 + 1000)));
     check(&new, keeper, ["", ""]).await;
@@ -174,13 +175,14 @@ fn signatures_are_checked_with_the_key_of_the_certificate() {
 
 #[test]
 fn a_daemon_hears_what_a_command_has_done_and_keeps_it() {
-    let (place, clock) = (folder(), ManualClock::at(NOW));
+    let place = folder();
+    let clock = ManualClock::at(NOW);
     let open = || Credentials::open(&place, Arc::clone(&clock) as _);
     assert!(
         open().expect("nothing is wrong").is_none(),
         "there is no fleet yet"
     );
-    let daemon = Credentials::create(&place, (1, "one"), Arc::clone(&clock) as _);
+    let daemon = Credentials::create(&place, 1, "one", Arc::clone(&clock) as _);
     let daemon = daemon.expect("the folder is new");
     let node = enrol(&daemon, 2, Arc::clone(&clock) as _);
     let command = open().expect("nothing is wrong").expect("there is a fleet");
@@ -215,8 +217,9 @@ fn a_daemon_hears_what_a_command_has_done_and_keeps_it() {
 
 #[test]
 fn damaged_files_are_named_and_keys_are_not_shown() {
-    let (place, clock) = (folder(), ManualClock::at(NOW));
-    let created = Credentials::create(&place, (1, "one"), Arc::clone(&clock) as _);
+    let place = folder();
+    let clock = ManualClock::at(NOW);
+    let created = Credentials::create(&place, 1, "one", Arc::clone(&clock) as _);
     assert_eq!(format!("{created:?}"), "Ok(Credentials(0000000000000001))");
     for name in [NODE_KEY, AUTHORITY_KEY] {
         let key = fs::read(place.join(name)).expect("it is there");
@@ -226,6 +229,6 @@ fn damaged_files_are_named_and_keys_are_not_shown() {
         assert!(problem.message.contains(name), "{problem}");
         fs::write(place.join(name), key).expect("it is written");
     }
-    let again = Credentials::create(&place, (1, "one"), clock);
+    let again = Credentials::create(&place, 1, "one", clock);
     assert!(again.is_err(), "there is a fleet already");
 }

@@ -50,7 +50,7 @@ impl Joiner {
             answer(keeper.clone(), &mut stream, ManualClock::at(NOW)).await
         };
         let clock = Arc::clone(&self.clock);
-        let joining = join(&self.folder, (&address, token), (self.node, &self.name), clock);
+        let joining = join(&self.folder, &address, token, self.node, &self.name, clock);
         let (joined, served) = tokio::join!(joining, serving);
         (joined.map_err(|problem| problem.message), served)
     }
@@ -75,7 +75,8 @@ fn token(keeper: &Credentials) -> String {
 #[tokio::test]
 async fn a_node_joins_once_with_a_token_and_comes_back_with_its_key() {
     let keeper = &fleet(1)[0];
-    let (first, second) = (Joiner::new(2), Joiner::new(3));
+    let first = Joiner::new(2);
+    let second = Joiner::new(3);
     let used = token(keeper);
     let (joined, served) = first.join(keeper, &used).await;
     let joined = joined.expect("the token is new");
@@ -124,7 +125,8 @@ fn tenants(count: usize) -> BTreeSet<TenantId> {
 
 #[tokio::test]
 async fn a_token_says_for_whom_its_node_may_work_and_the_certificate_keeps_it() {
-    let (keeper, joiner) = (&fleet(1)[0], Joiner::new(2));
+    let keeper = &fleet(1)[0];
+    let joiner = Joiner::new(2);
     let may_serve = |told: &Credentials, node: (u64, Timestamp), name: &str| {
         let number = Origin::tenant_number(&name.parse().expect("a name"));
         let allowed = told.tenants_of(node);
@@ -196,8 +198,9 @@ async fn where_no_node_is_the_address_is_wrong_and_not_the_token() {
         let answered = stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
         answered.expect("the other end reads");
     };
-    let (folder, token) = (folder(), token(&fleet(1)[0]));
-    let joining = join(&folder, (&address, &token), (2, "two"), ManualClock::at(NOW));
+    let folder = folder();
+    let token = token(&fleet(1)[0]);
+    let joining = join(&folder, &address, &token, 2, "two", ManualClock::at(NOW));
     let (joined, ()) = tokio::join!(joining, answering);
     let problem = joined.expect_err("no node is there");
     assert_eq!(problem.code, &codes::FLEET_AWAY, "{problem}");
@@ -206,7 +209,8 @@ async fn where_no_node_is_the_address_is_wrong_and_not_the_token() {
 #[tokio::test]
 async fn old_and_foreign_tokens_and_wrong_clocks_are_refused() {
     let nodes = fleet(2);
-    let (keeper, joiner) = (&nodes[0], Joiner::new(7));
+    let keeper = &nodes[0];
+    let joiner = Joiner::new(7);
     let ended = keeper
         .create_token(NOW, None, Rights::default())
         .expect("it keeps the authority");

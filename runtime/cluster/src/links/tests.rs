@@ -125,7 +125,7 @@ impl Node {
     }
 
     /// Sends until something arrives there: what is sent while a link is replaced may be lost.
-    async fn reaches(&self, (node, other): (u64, &Self)) {
+    async fn reaches(&self, node: u64, other: &Self) {
         until("a message", || {
             self.links.send(node, b"a fact".to_vec());
             let messages = other.listener.messages.lock();
@@ -218,8 +218,8 @@ fn question(signals: usize) -> PeerQuestion {
 async fn two_nodes_meet_and_come_back_when_their_links_are_cut() {
     let credentials = fleet(2);
     let [first, second] = pair(&credentials[0], &credentials[1]).await;
-    first.reaches((2, &second)).await;
-    second.reaches((1, &first)).await;
+    first.reaches(2, &second).await;
+    second.reaches(1, &first).await;
     let expected = Ok(PeerAnswer::Exposed { runs: 3, jobs: 1 });
     let all = first.links.ask_all(question(3), PATIENCE).await;
     assert_eq!(all, BTreeMap::from([(2, expected)]));
@@ -234,7 +234,7 @@ async fn two_nodes_meet_and_come_back_when_their_links_are_cut() {
         })
         .await;
     }
-    first.reaches((2, &second)).await;
+    first.reaches(2, &second).await;
 
     second.links.stop().await;
     until("the end of the second node", || {
@@ -341,16 +341,16 @@ async fn a_node_that_comes_back_with_another_key_gets_the_links_of_the_old_one()
     let credentials = fleet(2);
     let old = Node::start(&credentials[1], &[]).await;
     let first = Node::start(&credentials[0], &[&old]).await;
-    first.reaches((2, &old)).await;
+    first.reaches(2, &old).await;
     let returned = enrol(&credentials[0], 2, ManualClock::at(Timestamp(NOW.0 + 1000)));
     let new = Node::start(&returned, &[&first]).await;
-    first.reaches((2, &new)).await;
+    first.reaches(2, &new).await;
 }
 
 #[tokio::test]
 async fn certificates_are_renewed_by_the_keeper_itself_and_over_a_link() {
     let clock = ManualClock::at(NOW);
-    let keeper = Credentials::create(&folder(), (1, "node-1"), Arc::clone(&clock) as _);
+    let keeper = Credentials::create(&folder(), 1, "node-1", Arc::clone(&clock) as _);
     let keeper = keeper.expect("the folder is new");
     let member = enrol(&keeper, 2, Arc::clone(&clock) as _);
     let before = member.ends();
@@ -377,7 +377,7 @@ fn each_cause_of_a_refusal_is_logged_once_a_minute_up_to_the_bound() {
     let mut told = BTreeMap::new();
     let mut logs = |host: usize, why, at| {
         let from = IpAddr::from([10, 0, 0, u8::try_from(host).expect("it is small")]);
-        is_news(&mut told, (from, why), at)
+        is_news(&mut told, from, why, at)
     };
     assert!(logs(0, "the token has already been used", Duration::ZERO));
     assert!(logs(0, "its clock is 70 s behind", Duration::ZERO));

@@ -133,7 +133,7 @@ const fn opened((node, class): (u64, Class), dialled: Option<String>) -> Opened 
 }
 
 /// Opens a link that was dialled at an address.
-fn dial(machine: &mut Membership, link: LinkId, (node, address): (u64, &str), now: Duration) -> Vec<Action> {
+fn dial(machine: &mut Membership, link: LinkId, node: u64, address: &str, now: Duration) -> Vec<Action> {
     let dialled = Some(address.to_owned());
     machine.on_opened(link, opened((node, Class::Control), dialled), now)
 }
@@ -264,7 +264,8 @@ impl World {
             return;
         }
         self.last += 1;
-        let (link, latest) = (self.last, [self.soon(), self.soon()]);
+        let link = self.last;
+        let latest = [self.soon(), self.soon()];
         let connection = Connection {
             ends: [node, other],
             latest,
@@ -278,7 +279,8 @@ impl World {
 
     /// Brings something to the other end of a connection, behind what was sent before.
     fn carry(&mut self, node: u64, link: LinkId, event: Event) {
-        let (at, breaks) = (self.soon(), self.chance.u64(..1000) < self.breaks);
+        let at = self.soon();
+        let breaks = self.chance.u64(..1000) < self.breaks;
         let connection = self.connections.get_mut(&link).expect("it was opened");
         if connection.is_broken {
             return;
@@ -298,7 +300,8 @@ impl World {
     fn cut(&mut self, link: LinkId) {
         let connection = self.connections.get_mut(&link).expect("it was opened");
         connection.is_broken = true;
-        let (ends, latest) = (connection.ends, connection.latest);
+        let ends = connection.ends;
+        let latest = connection.latest;
         if self.breaks == 0 || self.chance.bool() {
             for (node, at) in ends.into_iter().zip(latest) {
                 self.schedule(at.max(self.now), node, Event::Closed(link));
@@ -354,7 +357,8 @@ fn a_link_that_is_cut_comes_back_within_a_second() {
 fn the_ends_of_a_silent_link_ask_for_a_sign_of_life_in_turns() {
     let mut world = World::new(3, 0);
     world.run(Duration::from_secs(5));
-    (world.asked, world.measured) = (0, BTreeMap::new());
+    world.asked = 0;
+    world.measured = BTreeMap::new();
     world.run(Duration::from_secs(20));
     // There are twenty links, and each is asked over about once a second, by either end.
     assert!((340..=450).contains(&world.asked), "{}", world.asked);
@@ -386,7 +390,8 @@ fn a_revoked_node_is_cut_off_everywhere_within_a_second() {
     }
     let nodes = world.machines[&3].nodes(world.now, Timestamp(60_000));
     let states: Vec<LinkState> = nodes.iter().map(|node| node.state).collect();
-    let (up, here) = (LinkState::Up, LinkState::Here);
+    let up = LinkState::Up;
+    let here = LinkState::Here;
     assert_eq!(states, [up, up, here, up, LinkState::Revoked]);
     assert_eq!(nodes[4].since, Some(revocation(5, 1).at));
     // Nothing is wrong with the others.
@@ -397,7 +402,8 @@ fn a_revoked_node_is_cut_off_everywhere_within_a_second() {
 
 #[test]
 fn a_node_that_another_one_takes_for_revoked_says_so_of_itself() {
-    let (mut machine, now) = (machine(1), Duration::ZERO);
+    let mut machine = machine(1);
+    let now = Duration::ZERO;
     open(&mut machine, 7, (2, Class::Control), now);
     machine.on_frame(7, hello(vec![member(2), member(3)]), now);
     machine.on_closed(7, SAYS_REVOKED, now);
@@ -439,7 +445,8 @@ fn silence_ends_a_link_unless_this_node_was_stalled_itself() {
 /// A node whose certificate had ended went on over the links that it had.
 #[test]
 fn a_link_ends_with_the_certificates_behind_it() {
-    let (mut machine, until) = (machine(1), Duration::from_secs(2));
+    let mut machine = machine(1);
+    let until = Duration::from_secs(2);
     let link = opened((2, Class::Control), None);
     machine.on_opened(7, Opened { until, ..link }, Duration::ZERO);
     machine.on_frame(7, hello(vec![member(2)]), Duration::ZERO);
@@ -489,23 +496,25 @@ fn kept(actions: &[Action]) -> Option<Vec<Member>> {
 /// link to that one, twice a second.
 #[test]
 fn a_try_that_leads_to_another_node_leaves_its_link_alone() {
-    let (mut machine, now) = (machine(1), Duration::ZERO);
+    let mut machine = machine(1);
+    let now = Duration::ZERO;
     open(&mut machine, 7, (2, Class::Control), now);
     machine.on_frame(7, hello(vec![member(2), member(3)]), now);
-    let actions = dial(&mut machine, 8, (2, "n3:1"), now);
+    let actions = dial(&mut machine, 8, 2, "n3:1", now);
     assert_eq!(closes(&actions), [8]);
     assert_eq!(machine.link_to(2, Class::Control), Some(7));
     let problems = machine.nodes(now, Timestamp(0)).into_iter();
     let problems: Vec<Option<String>> = problems.map(|node| node.problem).collect();
     assert_eq!(problems[2].as_deref(), Some(OTHER_NODE));
-    let again = dial(&mut machine, 9, (2, "n3:1"), now);
+    let again = dial(&mut machine, 9, 2, "n3:1", now);
     let is_told = |action: &Action| matches!(action, Action::Unreached { .. });
     assert!(!again.iter().any(is_told), "once is enough");
 }
 
 #[test]
 fn of_a_node_and_its_copy_the_one_that_has_started_later_stays() {
-    let (mut machine, now) = (machine(1), Duration::ZERO);
+    let mut machine = machine(1);
+    let now = Duration::ZERO;
     let told = |started| Member { started, ..member(1) };
     open(&mut machine, 7, (2, Class::Control), now);
     let unsigned = Member {
@@ -531,7 +540,8 @@ fn of_a_node_and_its_copy_the_one_that_has_started_later_stays() {
 
 #[test]
 fn certificates_that_a_node_has_had_are_kept_up_to_the_bound() {
-    let (mut machine, now) = (machine(1), Duration::ZERO);
+    let mut machine = machine(1);
+    let now = Duration::ZERO;
     open(&mut machine, 7, (2, Class::Control), now);
     let certificate = |node: u64, key: u8| [&node.to_be_bytes()[..], &[key]].concat();
     let mut former = Vec::new();
@@ -622,7 +632,8 @@ fn a_node_that_says_what_cannot_be_has_no_link() {
 /// A node of the fleet cannot fill the memory of another one, or take the place of those that are there.
 #[test]
 fn hostile_hellos_leave_room_for_honest_nodes() {
-    let (mut machine, now) = (machine(1), Duration::ZERO);
+    let mut machine = machine(1);
+    let now = Duration::ZERO;
     for number in 0..extent(500, 10_000) {
         open(&mut machine, number, (2, Class::Control), now);
         let invented = (0..MEMBERS_MAX as u64).map(|index| member(1_000 + number * 100 + index));
@@ -646,15 +657,17 @@ fn hostile_hellos_leave_room_for_honest_nodes() {
 /// Nodes with empty disks get a new number at each start, and peers pass on the nodes that they still remember.
 #[test]
 fn a_cluster_dials_its_live_nodes_and_forgets_those_that_have_departed() {
-    let (mut machine, mut now) = (machine(1), Duration::ZERO);
+    let mut machine = machine(1);
+    let mut now = Duration::ZERO;
     for node in 2..2 + 2 * MEMBERS_MAX as u64 {
         let address = member(node).address;
         machine.set_live(&[(1, member(1).address), (node, address.clone())], now);
         let mut dials = machine.on_tick(now);
         dials.retain(|action| matches!(action, Action::Dial { .. }));
-        let (class, dialled) = (Class::Control, address.clone());
+        let class = Class::Control;
+        let dialled = address.clone();
         assert_eq!(dials, [Action::Dial { address, class }]);
-        dial(&mut machine, node, (node, &dialled), now);
+        dial(&mut machine, node, node, &dialled, now);
         machine.on_frame(node, hello(vec![member(node), member(node + 1000)]), now);
         assert_eq!(machine.others(), [node]);
         machine.on_closed(node, "it died", now);

@@ -77,10 +77,13 @@ fn accepts(node: &Credentials, other: &Credentials) -> bool {
 
 #[tokio::test]
 async fn nodes_that_start_at_once_agree_and_renew_their_own_certificates() {
-    let (rows, clock) = (Rows::default(), ManualClock::at(NOW));
-    let (first, second) = (node(1, &clock), node(2, &clock));
+    let rows = Rows::default();
+    let clock = ManualClock::at(NOW);
+    let first = node(1, &clock);
+    let second = node(2, &clock);
     let (one, two) = tokio::join!(first.join(&rows), second.join(&rows));
-    let (one, two) = (one.expect("it joins"), two.expect("it joins"));
+    let one = one.expect("it joins");
+    let two = two.expect("it joins");
     assert!(accepts(&one, &two) && accepts(&two, &one));
     assert!(!first.folder.join(AUTHORITY_KEY).exists());
     let ends = one.ends();
@@ -94,7 +97,8 @@ async fn nodes_that_start_at_once_agree_and_renew_their_own_certificates() {
 
 #[tokio::test]
 async fn a_rotation_rejects_old_certificates_and_keeps_signatures_and_revocations() {
-    let (rows, clock) = (Rows::default(), ManualClock::at(NOW));
+    let rows = Rows::default();
+    let clock = ManualClock::at(NOW);
     let [first, second, third] = [1, 2, 3].map(|number| node(number, &clock));
     let one = first.join(&rows).await.expect("it joins");
     let revoked = second.join(&rows).await.expect("it joins");
@@ -119,15 +123,17 @@ async fn a_rotation_rejects_old_certificates_and_keeps_signatures_and_revocation
 #[tokio::test]
 async fn a_member_of_another_fleet_joins_only_after_a_migration() {
     let clock = ManualClock::at(NOW);
-    let (cluster, member) = (Rows::default(), node(1, &clock));
-    let own = Credentials::create(&member.folder, (1, "one"), Arc::clone(&clock) as _).expect("it is new");
+    let cluster = Rows::default();
+    let member = node(1, &clock);
+    let own = Credentials::create(&member.folder, 1, "one", Arc::clone(&clock) as _).expect("it is new");
     let refused = member.join(&cluster).await.expect_err("the authority is unknown");
     assert_eq!(refused, other_fleet(&member.folder));
     Roster::import(&cluster, &own).await.expect("it is stored");
     let joined = member.join(&cluster).await.expect("it joins");
     assert_ne!(joined.fleet(), own.fleet());
 
-    let (empty, nodes) = (Rows::default(), fleet(3));
+    let empty = Rows::default();
+    let nodes = fleet(3);
     nodes[0].revoke_node(3).expect("it has the authority");
     for _ in 0..2 {
         Roster::import(&empty, &nodes[0]).await.expect("it is stored");

@@ -24,20 +24,18 @@ fn lacks(permission: &str) -> Markup {
 
 /// Renders a call with its exact arguments, and returns these too.
 fn call(view: &CallView) -> (Markup, String) {
-    let (
-        CallRow {
-            tool,
-            job_id,
-            task_id,
-            tenant,
-            role,
-            label,
-            detail,
-            rule,
-            ..
-        },
-        arguments,
-    ) = (&view.row, exact::indented(&view.arguments).join("\n"));
+    let CallRow {
+        tool,
+        job_id,
+        task_id,
+        tenant,
+        role,
+        label,
+        detail,
+        rule,
+        ..
+    } = &view.row;
+    let arguments = exact::indented(&view.arguments).join("\n");
     let markup = html! {
         h3 { "Call of " code { (tool) } @if let Some(label) = label { " for " (label) } }
         p.muted {

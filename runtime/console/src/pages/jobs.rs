@@ -35,7 +35,8 @@ fn midnight(date: &str, days: i64) -> Result<String, UserError> {
 }
 
 async fn matching(visit: &Visit, state: &str, before: &str, limit: &str) -> Result<Page<JobView>, UserError> {
-    let (search, bundle) = (visit.query.get("search"), visit.query.get("bundle"));
+    let search = visit.query.get("search");
+    let bundle = visit.query.get("bundle");
     let wants_calls = bundle == CALL_BUNDLE || search.parse().is_ok_and(JobId::is_call);
     visit
         .api
@@ -140,7 +141,8 @@ async fn affected(visit: &Visit, states: &[JobStatus]) -> Result<(Vec<JobView>, 
             false,
         ));
     }
-    let (mut jobs, mut has_more) = (Vec::new(), false);
+    let mut jobs = Vec::new();
+    let mut has_more = false;
     for state in states
         .iter()
         .filter(|state| ["", state.as_str()].contains(&visit.query.get("state")))
@@ -169,10 +171,8 @@ pub(super) async fn confirm(visit: &Visit, verb: &str) -> Result<View, UserError
         ),
     };
     let (jobs, has_more) = affected(visit, states).await?;
-    let (title, ids) = (
-        format!("{title} {}", counted(jobs.len() as u64, "job")),
-        jobs.iter().map(|job| job.row.job_id.to_string()),
-    );
+    let title = format!("{title} {}", counted(jobs.len() as u64, "job"));
+    let ids = jobs.iter().map(|job| job.row.job_id.to_string());
     let back = match visit.query.get("job") {
         "" => visit.changed("jobs", &[]),
         job_id => format!("jobs/{job_id}"),

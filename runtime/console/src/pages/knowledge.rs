@@ -29,7 +29,8 @@ pub(super) fn wording(body: &SignalBody) -> String {
 }
 
 pub(super) async fn list(visit: &Visit) -> View {
-    let (api, query) = (&visit.api, &visit.query);
+    let api = &visit.api;
+    let query = &visit.query;
     let filter = ["state", "scope", "from"].map(|name| (name, query.get(name)));
     let (totals, trend, page) = tokio::join!(
         api.get::<KnowledgeStats>("knowledge/stats", &[]),
@@ -81,10 +82,8 @@ async fn life(visit: &Visit, signal: &str) -> Result<Life, UserError> {
 }
 
 pub(super) async fn lesson(visit: &Visit, signal: &str) -> Result<View, UserError> {
-    let (life, nodes) = (
-        life(visit, signal).await?,
-        visit.api.rows::<FleetNode>("nodes").await.unwrap_or_default(),
-    );
+    let life = life(visit, signal).await?;
+    let nodes = visit.api.rows::<FleetNode>("nodes").await.unwrap_or_default();
     let node = |origin: &Origin| match nodes
         .iter()
         .find(|node| u64::from_str_radix(&node.node, 16) == Ok(origin.node))
@@ -135,10 +134,8 @@ pub(super) async fn confirm(visit: &Visit, signal: &str) -> Result<View, UserErr
         .of_tenant("")
         .get(&format!("knowledge/signals/{signal}/reach"), &[])
         .await?;
-    let (back, number) = (
-        visit.link(&format!("knowledge/{signal}"), &[]),
-        |number: usize| html! { (count(number as u64)) },
-    );
+    let back = visit.link(&format!("knowledge/{signal}"), &[]);
+    let number = |number: usize| html! { (count(number as u64)) };
     let tasks = html! { @for task in reach.tasks.iter().take(PREVIEW_TASKS) { tr {
         td { (job_link(task.job_id)) }
         td { a href={ "jobs/" (task.job_id) "/tasks/" (task.task_id) } { "task " (short_id(task.task_id)) } }

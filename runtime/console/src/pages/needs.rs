@@ -101,10 +101,8 @@ async fn calls(
     job: Option<JobId>,
     card: fn(&Visit, &CallView) -> Markup,
 ) -> Cards {
-    let (job, limit) = (
-        job.map(|job_id| job_id.to_string()).unwrap_or_default(),
-        CARDS_MAX.to_string(),
-    );
+    let job = job.map(|job_id| job_id.to_string()).unwrap_or_default();
+    let limit = CARDS_MAX.to_string();
     match visit
         .api
         .get::<Page<CallView>>(path, &[("state", state), ("job_id", &job), ("limit", &limit)])
@@ -142,7 +140,8 @@ async fn open_jobs(visit: &Visit, job: Option<JobId>) -> Result<(Vec<JobRow>, bo
             .get::<Page<JobView>>("jobs", &[("state", state), ("calls", "false"), ("limit", "1000")])
             .await
     };
-    let (paused, mut running) = (list("paused").await?, list("running").await?.rows);
+    let paused = list("paused").await?;
+    let mut running = list("running").await?.rows;
     let has_more = paused.next.is_some() || running.len() > RUNNING_MAX;
     running.sort_by_key(|job| job.row.updated_at);
     let mut jobs: Vec<JobRow> = running

@@ -124,7 +124,8 @@ pub(super) async fn artifacts(visit: &Visit, job: &JobRow) -> Markup {
         .unwrap_or_default();
     loaded(&page, |page| {
         let rows = html! { @for ArtifactRow { version, reviews, at } in &page.rows {
-            @let (path, name) = (format!("jobs/{}/artifacts/{}", job.job_id, version.body), format!("{}, version {}", version.name, version.version));
+            @let path = format!("jobs/{}/artifacts/{}", job.job_id, version.body);
+            @let name = format!("{}, version {}", version.name, version.version);
             tr {
                 td.main { a href=(url(&path, &[("name", &name)])) { (version.name) } " " small.muted { (version.model) } }
                 td.text { @match tasks.iter().find(|task| task.task_id == version.change.as_ref().map_or(version.owner, |change| change.by)) { Some(task) => (task_link(job, task)), None => (short_id(version.owner)) } }
@@ -147,7 +148,8 @@ pub(super) async fn artifacts(visit: &Visit, job: &JobRow) -> Markup {
 
 /// Renders one version, or its difference from the version that `from` names.
 pub(super) async fn artifact(visit: &Visit, job: &JobRow, digest: &str) -> Markup {
-    let (from, name) = (visit.query.get("from"), visit.query.get("name"));
+    let from = visit.query.get("from");
+    let name = visit.query.get("name");
     let path = format!(
         "jobs/{}/bodies/{digest}{}",
         job.job_id,

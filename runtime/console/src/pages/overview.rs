@@ -19,10 +19,8 @@ use crate::widgets::{cost, empty, is_answerable, loaded, reasons, score, section
 const SCALE: u64 = 1000;
 
 pub(super) async fn content(visit: &Visit, job: &JobRow) -> Markup {
-    let ([why, plan, tree], query) = (
-        ["why", "plan", "tree"].map(|part| format!("jobs/{}/{part}", job.job_id)),
-        &visit.query,
-    );
+    let [why, plan, tree] = ["why", "plan", "tree"].map(|part| format!("jobs/{}/{part}", job.job_id));
+    let query = &visit.query;
     let filter = ["only", "node", "from"].map(|name| (name, query.get(name)));
     let (why, plan, mut tree) = tokio::join!(
         visit.api.get::<Why>(&why, &[]),
@@ -90,10 +88,8 @@ fn failures(job_id: JobId, trouble: &Trouble) -> Markup {
 }
 
 fn timeline(visit: &Visit, job: &JobRow, tree: &Tree) -> Markup {
-    let (query, span) = (
-        &visit.query,
-        job.updated_at.0.saturating_sub(job.submitted_at.0).max(1),
-    );
+    let query = &visit.query;
+    let span = job.updated_at.0.saturating_sub(job.submitted_at.0).max(1);
     let link = |changes: &[(&str, &str)]| format!("{}#timeline", visit.changed(&visit.path, changes));
     let from: u64 = query.get("from").parse().unwrap_or(0);
     let mut tasks: Vec<&TaskRow> = tree.tasks.iter().collect();

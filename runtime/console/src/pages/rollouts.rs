@@ -28,10 +28,8 @@ pub(super) async fn page(visit: &Visit) -> View {
 }
 
 async fn card(visit: &Visit, rollout: &Rollout) -> Markup {
-    let (tenant, path) = (
-        rollout.tenant.as_ref().map_or("", TenantId::as_str),
-        format!("bundles/{}/rollout", rollout.bundle),
-    );
+    let tenant = rollout.tenant.as_ref().map_or("", TenantId::as_str);
+    let path = format!("bundles/{}/rollout", rollout.bundle);
     let may_steer = visit.is(if tenant.is_empty() {
         Role::Operator
     } else {

@@ -33,10 +33,8 @@ pub(super) async fn forms(visit: &Visit) -> Markup {
 
 /// Renders the confirmation of an action; `None` if there is no such action.
 pub(super) fn confirm(visit: &Visit, action: &str) -> Result<Option<View>, UserError> {
-    let (mut scope, level): (Scope, _) = (
-        visit.query.get("scope").parse().map_err(invalid)?,
-        visit.query.get("level"),
-    );
+    let mut scope: Scope = visit.query.get("scope").parse().map_err(invalid)?;
+    let level = visit.query.get("level");
     let mut tenant = visit
         .me
         .tenant

@@ -203,7 +203,8 @@ impl Amount {
         let span = self.minus(floor);
         let mut room =
             |dimension| left(dimension).map_or(u64::MAX, |left| left.saturating_sub(floor.get(dimension)));
-        let (tokens, dollars) = (u128::from(span.tokens_out), u128::from(span.usd_micro));
+        let tokens = u128::from(span.tokens_out);
+        let dollars = u128::from(span.usd_micro);
         let affordable = (u128::from(room(Dimension::Usd)) * tokens).checked_div(dollars);
         // Rounded down to hundreds, to give a limit that people can read.
         let affordable = affordable
@@ -308,7 +309,8 @@ impl Usd {
 
 impl fmt::Display for Usd {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (whole, micro) = (self.0 / 1_000_000, format!("{:06}", self.0 % 1_000_000));
+        let whole = self.0 / 1_000_000;
+        let micro = format!("{:06}", self.0 % 1_000_000);
         write!(f, "${whole}.{:0<2}", micro.trim_end_matches('0'))
     }
 }

@@ -187,7 +187,8 @@ impl Bundle {
 
     /// Returns these roles and all that their subtasks may have.
     pub fn with_delegates<'a>(&'a self, roles: impl IntoIterator<Item = &'a str>) -> BTreeSet<&'a str> {
-        let (mut found, mut open) = (BTreeSet::new(), Vec::from_iter(roles));
+        let mut found = BTreeSet::new();
+        let mut open = Vec::from_iter(roles);
         while let Some(name) = open.pop() {
             if found.insert(name) {
                 open.extend(self.delegates_of(name));

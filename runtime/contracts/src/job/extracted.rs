@@ -86,7 +86,8 @@ pub fn artifact_id(job_id: JobId, path: &str) -> ArtifactId {
 
 /// Returns the artifact version that stores `text` after the `previous` one.
 pub fn next_version(job_id: JobId, path: &str, text: &Blob, previous: Option<StoredText>) -> ArtifactVersion {
-    let (owner, version) = (owner(job_id), previous.map_or(1, |stored| stored.version + 1));
+    let owner = owner(job_id);
+    let version = previous.map_or(1, |stored| stored.version + 1);
     ArtifactVersion {
         artifact_id: artifact_id(job_id, path),
         name: artifact_name(path),

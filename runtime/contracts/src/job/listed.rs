@@ -66,7 +66,8 @@ pub fn changed(
         else {
             continue;
         };
-        let (start, end) = (0, 0);
+        let start = 0;
+        let end = 0;
         let slice = DocumentSlice {
             path,
             digest,

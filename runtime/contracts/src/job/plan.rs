@@ -65,7 +65,8 @@ impl Plan {
     /// The nodes that must end before a node begins, the nearest first.
     pub fn before<'a>(&'a self, node: &'a PlanNode) -> Vec<&'a PlanNode> {
         let mut found: Vec<&PlanNode> = Vec::new();
-        let (mut open, mut looked) = (node, 0);
+        let mut open = node;
+        let mut looked = 0;
         loop {
             for dep in open.deps.iter().filter_map(|dep| self.node(dep)) {
                 if !found.iter().any(|known| known.id == dep.id) {
@@ -75,7 +76,8 @@ impl Plan {
             let Some(next) = found.get(looked).copied() else {
                 return found;
             };
-            (open, looked) = (next, looked + 1);
+            open = next;
+            looked += 1;
         }
     }
 

@@ -515,7 +515,7 @@ impl JobState {
                 };
                 self.texts.insert(version.artifact_id, stored);
             }
-            JobEvent::WorkClaimed { task_id, name } => self.claims.grant((name, *task_id), &self.tasks),
+            JobEvent::WorkClaimed { task_id, name } => self.claims.grant(name, *task_id, &self.tasks),
             JobEvent::WaitStarted { wait } => self.waits.start(wait, &self.tasks),
             JobEvent::WaitEnded { task_id, outcome } => self.waits.end(*task_id, outcome, &self.tasks),
             JobEvent::ChildChanged { task_id, child } => return vec![self.change_child(*task_id, child)],
@@ -648,7 +648,9 @@ impl JobState {
         self.epoch = epoch;
         self.status = JobStatus::Running;
         self.reason = None;
-        (self.until, self.obstacle, self.provider) = (None, None, None);
+        self.until = None;
+        self.obstacle = None;
+        self.provider = None;
         if !self.job_id.is_call() {
             self.detail.clear();
         }
@@ -688,7 +690,7 @@ impl JobState {
                 from,
                 to,
                 critic,
-            } => self.fall_back(*task_id, (from, to), *critic),
+            } => self.fall_back(*task_id, from, to, *critic),
             JobEvent::ArtifactPosted { task_id, version } => {
                 let position = self.tasks.position(task_id)?;
                 self.owners.insert(version.artifact_id, position);
@@ -766,7 +768,8 @@ impl JobState {
         let position = self.tasks.position(&task_id)?;
         let task = &mut self.tasks[position];
         if task.status == TaskStatus::Running {
-            (task.status, task.is_parked) = (TaskStatus::Pending, true);
+            task.status = TaskStatus::Pending;
+            task.is_parked = true;
             if let Some(node) = task.node.and_then(|index| self.nodes.get_mut(index)) {
                 node.running -= 1;
             }
@@ -779,7 +782,8 @@ impl JobState {
         if !task.status.may_become(TaskStatus::Running) {
             return position;
         }
-        (task.attempt, task.is_parked) = (attempt, false);
+        task.attempt = attempt;
+        task.is_parked = false;
         let was_running = std::mem::replace(&mut task.status, TaskStatus::Running) == TaskStatus::Running;
         if let Some(node) = task.node.and_then(|index| self.nodes.get_mut(index)) {
             node.running += usize::from(!was_running);
@@ -883,7 +887,9 @@ impl JobState {
             self.has_ended = true;
         }
         self.retry_due |= status == JobStatus::Paused && reason.is_some_and(ReasonCode::ends_partial);
-        (self.status, self.reason, self.output) = (status, reason, output);
+        self.status = status;
+        self.reason = reason;
+        self.output = output;
         (self.until, self.obstacle, self.provider) = match event {
             JobEvent::JobPaused {
                 until,
@@ -990,7 +996,9 @@ impl JobState {
         task.is_parked = false;
         let before = std::mem::replace(&mut task.status, TaskStatus::Pending);
         let reused = task.reused.take();
-        (task.crashes, task.reason, task.detail) = (0, None, None);
+        task.crashes = 0;
+        task.reason = None;
+        task.detail = None;
         task.stalls.clear();
         let output = task.output.take();
         let succeeded = before == TaskStatus::Succeeded;

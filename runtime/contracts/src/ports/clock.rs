@@ -51,9 +51,12 @@ impl Timestamp {
 
 impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (date, ms_of_day) = (civil_date(self.0 / DAY_MS), self.0 % DAY_MS);
-        let (hour, minute) = (ms_of_day / HOUR_MS, ms_of_day / 60_000 % 60);
-        let (second, ms) = (ms_of_day / 1000 % 60, ms_of_day % 1000);
+        let date = civil_date(self.0 / DAY_MS);
+        let ms_of_day = self.0 % DAY_MS;
+        let hour = ms_of_day / HOUR_MS;
+        let minute = ms_of_day / 60_000 % 60;
+        let second = ms_of_day / 1000 % 60;
+        let ms = ms_of_day % 1000;
         let (year, month, day) = date;
         write!(
             f,

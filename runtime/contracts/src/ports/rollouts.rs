@@ -413,10 +413,8 @@ impl ShadowReport {
     /// Sums the pairs up in a sentence.
     pub fn summary(&self) -> String {
         let count = |is: fn(&&ShadowPair) -> bool| self.pairs.iter().filter(is).count();
-        let (results, effects) = (
-            count(|pair| pair.is_same_result),
-            count(|pair| pair.is_same_effects),
-        );
+        let results = count(|pair| pair.is_same_result);
+        let effects = count(|pair| pair.is_same_effects);
         format!(
             "pairs: {}; same result: {results}; same effects: {effects}; still running: {}",
             self.pairs.len(),

@@ -15,7 +15,8 @@ fn the_bundle_that_is_compiled_in_has_no_flaw() {
 #[test]
 fn a_bundle_is_parsed_again_only_when_its_files_or_programs_change() {
     let folder = tempfile::tempdir().expect("a folder");
-    let (path, program) = (folder.path(), folder.path().join("tool"));
+    let path = folder.path();
+    let program = folder.path().join("tool");
     let write_role = |description: &str| {
         let run = format!(
             "anthill:\n  output: text\n  run: {{program: [{}]}}",

@@ -71,7 +71,8 @@ fn what_no_caller_would_trust_is_refused() {
     let ended = certificate_of(&folder.files(), END).expect_err("its time is over");
     assert_eq!(ended.code, &codes::CERTIFICATE_ENDED, "{ended}");
 
-    let (first, second) = (fs::read(folder.files().key), Folder::new());
+    let first = fs::read(folder.files().key);
+    let second = Folder::new();
     second.renew(END);
     fs::write(second.files().key, first.expect("it is there")).expect("it is written");
     second.refused(

@@ -140,7 +140,7 @@ pub fn read(data_dir: &Path) -> io::Result<VecDeque<Folder>> {
             is_old = true;
         } else if let Some(folder) = folders.back_mut() {
             is_old &= *letter != b'r';
-            more(folder, (*letter, text), data_dir);
+            more(folder, *letter, text, data_dir);
         }
     }
     if let Some(folder) = folders.back_mut().filter(|_| is_old) {
@@ -151,7 +151,7 @@ pub fn read(data_dir: &Path) -> io::Result<VecDeque<Folder>> {
 }
 
 /// Takes in what an entry behind a folder says of it; what a newer program says is passed over.
-fn more(folder: &mut Folder, (letter, text): (u8, &[u8]), data_dir: &Path) {
+fn more(folder: &mut Folder, letter: u8, text: &[u8], data_dir: &Path) {
     if letter == b'r' {
         if let Ok(moved) = data_dir.join(OsStr::from_bytes(text)).canonicalize() {
             folder.path = moved;

@@ -161,7 +161,8 @@ impl SharedPolicy {
         self.live.replace(settings?);
         info!(published_by = head.node, "applied the cluster's policy");
         let mut state = self.state();
-        (state.applied, state.head) = (source, Some(head));
+        state.applied = source;
+        state.head = Some(head);
         Ok(())
     }
 
@@ -188,7 +189,8 @@ impl SharedPolicy {
             node: self.node.clone(),
         };
         for (index, chunk) in chunks.enumerate() {
-            let (name, value) = (head.chunk(index), chunk.to_vec());
+            let name = head.chunk(index);
+            let value = chunk.to_vec();
             self.control
                 .swap(
                     Settings,

@@ -50,7 +50,8 @@ fn a_running_daemon_takes_over_what_it_can_change() {
     );
     check(
         |read| {
-            let (name, path) = (|| "a".to_owned(), PathBuf::from("a.toml"));
+            let name = || "a".to_owned();
+            let path = PathBuf::from("a.toml");
             let provider = ProviderConfig::new(ProviderKind::Openai);
             read.models.providers.insert(name(), provider);
             read.models.scripts.insert(name(), path.clone());

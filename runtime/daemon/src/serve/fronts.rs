@@ -15,7 +15,8 @@ use crate::services::triggers::Incoming;
 
 /// Returns the handlers.
 pub(super) fn all(ground: &Ground) -> Vec<Arc<dyn Front>> {
-    let (live, own_url) = (ground.live.clone(), Arc::clone(&ground.own_url));
+    let live = ground.live.clone();
+    let own_url = Arc::clone(&ground.own_url);
     let console = Console {
         settings: Box::new(move || settings(&live.now(), own_url.get().map(String::as_str))),
         control: Arc::clone(&ground.control) as _,

@@ -156,8 +156,11 @@ impl Ground {
         }
         let reloader = Arc::new(Reloader::new(
             startup,
-            (live.clone(), certificate.clone()),
-            (manager.clone(), Arc::clone(&control), Arc::clone(&clock)),
+            live.clone(),
+            certificate.clone(),
+            manager.clone(),
+            Arc::clone(&control),
+            Arc::clone(&clock),
             shared,
         ));
         let private_paths = PrivatePaths::new(&startup.config, reloader.file());
@@ -253,7 +256,7 @@ impl Incarnation {
         });
         let own = Box::pin(builder.start()).await?;
         let parts = RuledParts {
-            jobs: jobs(ground, (config, &own), cluster),
+            jobs: jobs(ground, config, &own, cluster),
             shares: own.shares.clone().expect("a daemon's node has a gate"),
             identities: ground.identities.clone(),
             policy: Arc::clone(&ground.policy),
@@ -278,7 +281,8 @@ impl Incarnation {
         let RuledParts {
             own, shares, jobs, ..
         } = parts;
-        let (control, store) = (Arc::clone(&ground.control), Arc::clone(&own.store));
+        let control = Arc::clone(&ground.control);
+        let store = Arc::clone(&own.store);
         shares.open_accounts(cluster, control, store).await?;
         shares.switch_drafts_of(&ground.policy);
         // Before any job resumes, so that held work stays held.
@@ -293,9 +297,9 @@ impl Incarnation {
             .private_paths
             .follow(cluster, Arc::clone(&ground.control) as _);
         // A change that was confirmed before its follower was registered must apply to the first job.
-        let fleet = fleet(ground, (config, own), cluster);
+        let fleet = fleet(ground, config, own, cluster);
         cluster.apply_changes().await?;
-        let knowledge = knowledge(ground, (config, own), (jobs, &fleet));
+        let knowledge = knowledge(ground, config, own, jobs, &fleet);
         let inspector = Arc::new(inspector(ground, parts, cluster, &knowledge));
         let open_jobs = jobs.open().await?;
         let tenants = TenantService {
@@ -328,7 +332,7 @@ impl Incarnation {
             private_paths: ground.private_paths.clone(),
             upkeep: upkeep(ground, parts, &collector, &inspector),
         });
-        let mut services = services(ground, parts, (collector, fleet.clone(), tenants), knowledge);
+        let mut services = services(ground, parts, collector, fleet.clone(), tenants, knowledge);
         services = services
             .with("gateway", gateway.clone(), GatewayService::run)
             .with("schedules", inspector.schedules.clone(), Schedules::run)
@@ -336,7 +340,9 @@ impl Incarnation {
             .with("rollouts", rollouts, Rollouts::run)
             .with("conversations", conversations, ConversationService::run);
         if let Some(hashes) = hashes {
-            services = services.with("settings", (cluster.clone(), hashes), settings::watch);
+            services = services.with("settings", (cluster.clone(), hashes), |(cluster, hashes)| {
+                settings::watch(cluster, hashes)
+            });
         }
         let services = services
             .start()
@@ -416,7 +422,9 @@ impl Incarnation {
 fn services(
     ground: &Ground,
     RuledParts { own, shares, .. }: &RuledParts,
-    (collector, fleet, tenants): (Arc<Collector>, FleetService, TenantService),
+    collector: Arc<Collector>,
+    fleet: FleetService,
+    tenants: TenantService,
     knowledge: KnowledgeService,
 ) -> Tasks {
     let probed = Probed {
@@ -455,7 +463,9 @@ fn services(
         .with("budgets", Arc::clone(&shares.accounts), |accounts| async move {
             accounts.keep_chunks().await;
         })
-        .with("cache", (ground.uploads.clone(), clock()), Files::keep_trimming)
+        .with("cache", (ground.uploads.clone(), clock()), |(files, clock)| {
+            files.keep_trimming(clock)
+        })
         .with("paths", paths, |(paths, control, serve)| {
             paths.publish(control, serve)
         })
@@ -530,7 +540,8 @@ fn inspector(
     cluster: &Cluster,
     knowledge: &KnowledgeService,
 ) -> Inspector {
-    let (own, data_dir) = (&parts.own, ground.data_dir.clone());
+    let own = &parts.own;
+    let data_dir = ground.data_dir.clone();
     let shared = ground
         .database
         .as_ref()
@@ -619,7 +630,7 @@ fn upkeep(
 }
 
 /// The jobs of a node, for callers.
-fn jobs(ground: &Ground, (config, own): (&Config, &OwnNode), cluster: &Cluster) -> JobService {
+fn jobs(ground: &Ground, config: &Config, own: &OwnNode, cluster: &Cluster) -> JobService {
     let pushed = ground.bundles.clone();
     let jobs = JobService::new(JobServiceArguments {
         node: own.node.clone(),
@@ -651,7 +662,7 @@ fn jobs(ground: &Ground, (config, own): (&Config, &OwnNode), cluster: &Cluster) 
 }
 
 /// The fleet of a node, if it belongs to one.
-fn fleet(ground: &Ground, (config, own): (&Config, &OwnNode), cluster: &Cluster) -> FleetService {
+fn fleet(ground: &Ground, config: &Config, own: &OwnNode, cluster: &Cluster) -> FleetService {
     let join = |enrollment| ClusterFleet::new(cluster.clone(), enrollment, Arc::clone(&ground.control) as _);
     FleetService::new(FleetParts {
         shared: own.enrollment.clone().map(join),
@@ -669,8 +680,10 @@ fn fleet(ground: &Ground, (config, own): (&Config, &OwnNode), cluster: &Cluster)
 /// What was learned, for callers.
 fn knowledge(
     ground: &Ground,
-    (config, own): (&Config, &OwnNode),
-    (jobs, fleet): (&JobService, &FleetService),
+    config: &Config,
+    own: &OwnNode,
+    jobs: &JobService,
+    fleet: &FleetService,
 ) -> KnowledgeService {
     let reflection = config.knowledge.reflection.clone().map(|config| {
         Reflection::new(

@@ -160,7 +160,8 @@ pub(super) async fn wait_for_journal(ground: &Ground, patience: Duration) {
     if is_back() {
         return;
     }
-    let (code, seconds) = (&codes::JOURNAL_GONE, patience.as_secs());
+    let code = &codes::JOURNAL_GONE;
+    let seconds = patience.as_secs();
     notices::notice(&format!(
         "{}: {}, and the only copy will be lost when this daemon exits in {seconds} s: {}",
         code.id, code.title, code.remedy

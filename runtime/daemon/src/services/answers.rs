@@ -78,14 +78,16 @@ impl KeptAnswers {
 
     /// Reads how old the answers of a tenant are, whose names begin like this.
     async fn ages(&self, beginning: &str) -> Result<Ages, UserError> {
-        let (mut found, mut after) = (Vec::new(), beginning.to_owned());
+        let mut found = Vec::new();
+        let mut after = beginning.to_owned();
         loop {
             let page = self
                 .control
                 .list(ControlSpace::Answers, after.clone(), PAGE_ROWS)
                 .await?;
             for row in page.iter().take_while(|row| row.name.starts_with(beginning)) {
-                let (name, version) = (row.name.clone(), row.version);
+                let name = row.name.clone();
+                let version = row.version;
                 match Record::read(row) {
                     Ok(record) => found.push((record.at, name)),
                     // It can be given to no request any more.
@@ -148,7 +150,8 @@ impl KeptAnswers {
 impl GivenAnswers for KeptAnswers {
     fn claim(&self, key: RequestKey, interrupted: Option<GivenAnswer>) -> Answer<'_, KeyClaim> {
         Box::pin(async move {
-            let (name, at) = (name_of(&key), self.clock.now());
+            let name = name_of(&key);
+            let at = self.clock.now();
             let claim = Record {
                 at,
                 given: interrupted,
@@ -177,8 +180,10 @@ impl GivenAnswers for KeptAnswers {
 
     fn keep(&self, key: RequestKey, given: GivenAnswer) -> Answer<'_, ()> {
         Box::pin(async move {
-            let (name, at) = (name_of(&key), self.clock.now());
-            let (given, holder) = (Some(given), None);
+            let name = name_of(&key);
+            let at = self.clock.now();
+            let given = Some(given);
+            let holder = None;
             let record = Record { at, given, holder };
             while !self.write(&name, self.read(&name).await?.0, &record).await? {}
             let mut known = self.known.lock().await;

@@ -92,7 +92,8 @@ impl Rollback {
     /// Compares a backup with the data in `dir`. Returns `None` if there is none. Blocks on the disk.
     pub async fn of(backup: &Unpacked, dir: &Path, clock: &Arc<dyn Clock>) -> Option<Self> {
         let current = backup::current_data(dir)?;
-        let (restored, created_at) = (backup.path(), backup.manifest().created_at);
+        let restored = backup.path();
+        let created_at = backup.manifest().created_at;
         let sides = Sides {
             current: &current,
             restored: &restored,
@@ -157,8 +158,10 @@ impl Sides<'_> {
     async fn control(&self, clock: &Arc<dyn Clock>) -> Result<ControlChanges, UserError> {
         let current = ControlDb::open_read_only(self.current)?.map(Arc::new);
         let restored = ControlDb::open_read_only(self.restored)?.map(Arc::new);
-        let (current, restored) = (current.as_ref(), restored.as_ref());
-        let (before, after) = (keys(current, clock).await?, keys(restored, clock).await?);
+        let current = current.as_ref();
+        let restored = restored.as_ref();
+        let before = keys(current, clock).await?;
+        let after = keys(restored, clock).await?;
         let only_in = |keys: &BTreeMap<String, KeyRow>, others: &BTreeMap<String, KeyRow>| {
             let own = keys.values().filter(|key| !others.contains_key(&key.id));
             own.cloned().collect()
@@ -175,7 +178,8 @@ impl Sides<'_> {
     }
 
     fn knowledge(&self) -> Result<KnowledgeChanges, UserError> {
-        let (before, after) = (Learned::read(self.current)?, Learned::read(self.restored)?);
+        let before = Learned::read(self.current)?;
+        let after = Learned::read(self.restored)?;
         let revoked = before
             .revoked
             .difference(&after.revoked)
@@ -221,7 +225,8 @@ impl RowChanges {
         restored: Option<&Arc<ControlDb>>,
         space: ControlSpace,
     ) -> Result<Self, UserError> {
-        let (before, mut after) = (rows(current, space).await?, rows(restored, space).await?);
+        let before = rows(current, space).await?;
+        let mut after = rows(restored, space).await?;
         let mut changes = Self::default();
         // A row is named `TENANT/NAME`, with an empty tenant if it applies to all.
         let shown = |name: &str| name.trim_start_matches('/').to_owned();
@@ -278,7 +283,8 @@ async fn rows(
     let Some(control) = control else { return Ok(rows) };
     loop {
         let after = rows.keys().next_back().cloned().unwrap_or_default();
-        let (page, known) = (control.list(space, after, PAGE_ROWS).await?, rows.len());
+        let page = control.list(space, after, PAGE_ROWS).await?;
+        let known = rows.len();
         rows.extend(page.into_iter().map(|row| (row.name, row.value)));
         if rows.len() == known {
             return Ok(rows);

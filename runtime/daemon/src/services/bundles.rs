@@ -186,7 +186,8 @@ impl PushedBundles {
 
     /// Returns the version in use of each of a tenant's bundles that can be read.
     pub async fn in_use(&self, tenant: &TenantId) -> Result<Vec<Bundle>, UserError> {
-        let (known, mut places) = (self.0.records(Some(tenant)).await?, Vec::new());
+        let known = self.0.records(Some(tenant)).await?;
+        let mut places = Vec::new();
         let names: Vec<&str> = of_tenant(&known, tenant).map(|(name, _)| name).collect();
         for name in names {
             places.extend(self.0.place(tenant, name).await?);
@@ -265,7 +266,8 @@ impl Shared {
         let prefix = tenant.map_or_else(String::new, |tenant| row_of(tenant, ""));
         let mut known = BTreeMap::<String, Known>::new();
         loop {
-            let (after, count) = (known.keys().next_back().unwrap_or(&prefix).clone(), known.len());
+            let after = known.keys().next_back().unwrap_or(&prefix).clone();
+            let count = known.len();
             let page = self.control.list(ControlSpace::Bundles, after, PAGE_ROWS).await?;
             for row in page.iter().take_while(|row| row.name.starts_with(&prefix)) {
                 known.insert(row.name.clone(), self.decode(row)?);
@@ -304,7 +306,8 @@ impl Shared {
             used_before: None,
         };
         let bodies = self.files.store.list(filter).await?;
-        let (known, now) = (self.records(tenant).await?, self.clock.now());
+        let known = self.records(tenant).await?;
+        let now = self.clock.now();
         for body in bodies {
             let address = body.key.digest;
             let is_new = self.files.is_shared() && now.0 < body.used_at.0.saturating_add(PUSH_MS);
@@ -378,7 +381,8 @@ impl BundleDesk {
     /// Changes the record of a name, durably and with an audit entry, and returns the row of the version that `change` returns.
     async fn change(
         &self,
-        (command, name): (&str, &str),
+        command: &str,
+        name: &str,
         change: impl Fn(&mut Record) -> Option<BundleVersion> + Send,
     ) -> Result<BundleRow, UserError> {
         for _ in 0..ATTEMPTS_MAX {
@@ -414,7 +418,8 @@ impl BundleDesk {
 
     /// Takes in a bundle that was read.
     async fn take(&self, name: &str, body: Blob) -> Result<BundleRow, UserError> {
-        let (shared, tenant) = (&self.shared, &self.tenant);
+        let shared = &self.shared;
+        let tenant = &self.tenant;
         let _alone = shared.changing.lock().await;
         self.demand_room(name).await?;
         // A caller that interrupts each of its pushes would otherwise fill the store.
@@ -427,7 +432,7 @@ impl BundleDesk {
         };
         put(shared.serve.now().tenant(tenant).uploads_bytes_max).await?;
         let push = |record: &mut Record| Some(record.push(body.digest(), shared.clock.now()));
-        let row = self.change(("bundle push", name), push).await?;
+        let row = self.change("bundle push", name, push).await?;
         if shared.files.is_shared() {
             put(None).await?;
         }
@@ -464,11 +469,12 @@ impl BundleDesk {
     /// Moves a name, and tells of the version for which it stands then.
     async fn moved(
         &self,
-        (command, name): (&str, String),
+        command: &str,
+        name: String,
         change: impl Fn(&mut Record) -> Option<BundleVersion> + Send,
     ) -> Result<BundleRow, UserError> {
         let _alone = self.shared.changing.lock().await;
-        let row = self.change((command, &name), change).await?;
+        let row = self.change(command, &name, change).await?;
         info!(
             bundle = name,
             version = row.version.map(|version| version.number),
@@ -513,7 +519,7 @@ impl BundleControl for BundleDesk {
             })?;
             let caller = self.caller.clone();
             let reading =
-                tokio::task::spawn_blocking(move || crate::bundles::open_for(&caller, (&name, &place)));
+                tokio::task::spawn_blocking(move || crate::bundles::open_for(&caller, &name, &place));
             let roles = reading
                 .await
                 .map_err(|error| UserError::new(&codes::DEFECT, error))??;
@@ -546,12 +552,12 @@ impl BundleControl for BundleDesk {
     }
 
     fn promote(&self, name: String, address: Digest) -> Answer<'_, BundleRow> {
-        let moved = self.moved(("bundle promote", name), move |record| record.promote(address));
+        let moved = self.moved("bundle promote", name, move |record| record.promote(address));
         Box::pin(moved)
     }
 
     fn rollback(&self, name: String) -> Answer<'_, BundleRow> {
-        Box::pin(self.moved(("bundle rollback", name), Record::rollback))
+        Box::pin(self.moved("bundle rollback", name, Record::rollback))
     }
 
     fn remove(&self, name: String) -> Answer<'_, ()> {

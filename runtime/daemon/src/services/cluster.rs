@@ -88,7 +88,8 @@ struct State {
 impl Cluster {
     /// Returns the membership of a node that has its store to itself.
     pub fn alone(node_id: NodeId, clock: Arc<dyn Clock>) -> Self {
-        let (tables, card) = (Arc::new(MemoryCoordinator::default()), NodeCard::default());
+        let tables = Arc::new(MemoryCoordinator::default());
+        let card = NodeCard::default();
         let joined = tables.tables().join(node_id, card.clone());
         joined.expect("nobody has departed from new tables");
         let cluster = Self(Arc::new(Membership::new(ClusterArguments {
@@ -104,7 +105,8 @@ impl Cluster {
 
     /// Joins the nodes of a shared store, and renews the lease until [`Self::leave`].
     pub async fn join(arguments: ClusterArguments) -> Result<Self, UserError> {
-        let (node_id, card) = (arguments.node_id, arguments.card.clone());
+        let node_id = arguments.node_id;
+        let card = arguments.card.clone();
         arguments.prompt.join(node_id, card).await?;
         let cluster = Self(Arc::new(Membership {
             is_shared: true,

@@ -89,7 +89,8 @@ impl LocalGate {
     }
 
     fn enter(&self, caller: &Caller) -> Colony {
-        let (jobs, bundles) = (self.jobs.reads(caller), self.bundles(caller));
+        let jobs = self.jobs.reads(caller);
+        let bundles = self.bundles(caller);
         let holds = NameCheckedHolds {
             holds: self.holds.control(caller),
             caller: caller.clone(),

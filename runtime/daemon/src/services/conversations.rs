@@ -171,7 +171,7 @@ impl ConversationService {
     /// Stores a wake, and returns its name. `seq` keeps a driver that has not seen that entry from removing it.
     async fn schedule(&self, address: &Address, due: Timestamp, seq: u64) -> Result<String, StoreError> {
         let name = format!("{:020}/{}/{seq}", due.0, address.id);
-        rows::save(&*self.logs.control, WAKES, (&name, 0), address).await?;
+        rows::save(&*self.logs.control, WAKES, &name, 0, address).await?;
         Ok(name)
     }
 

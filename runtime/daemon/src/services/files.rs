@@ -122,10 +122,10 @@ impl Files {
     }
 
     /// Trims at intervals. Every node does, because only one collects garbage.
-    pub(crate) async fn keep_trimming((files, clock): (Self, Arc<dyn Clock>)) {
+    pub(crate) async fn keep_trimming(self, clock: Arc<dyn Clock>) {
         loop {
             tokio::time::sleep(TRIM_INTERVAL).await;
-            if let Err(error) = files.trim(clock.now()).await {
+            if let Err(error) = self.trim(clock.now()).await {
                 warn!(%error, "cannot trim the cache of uploads and bundles");
             }
         }

@@ -221,7 +221,8 @@ impl FleetService {
 
     /// Takes over what the folder says now. `known` is what it has said before.
     async fn look(&self, known: &mut Option<Credentials>) -> Result<(), UserError> {
-        let (shared, before) = (Arc::clone(&self.0), known.clone());
+        let shared = Arc::clone(&self.0);
+        let before = known.clone();
         let reading = spawn_blocking(move || shared.parts.read(before)).await;
         let found = match reading.unwrap_or_else(|error| Err(UserError::new(&codes::DEFECT, error))) {
             // The operator has removed the folder, to leave the fleet.
@@ -290,7 +291,7 @@ impl FleetService {
             .shared
             .as_ref()
             .map_or("fleet.listen", |_| "--node-address` or `fleet.listen");
-        let refused = |error: io::Error| taken(&endpoint.listen, (&error, key));
+        let refused = |error: io::Error| taken(&endpoint.listen, &error, key);
         let listener = parts.bind(&endpoint.listen).await.map_err(refused)?;
         let bound = listener.local_addr().map_err(refused)?;
         let address = parts.config.address.clone();
@@ -521,7 +522,7 @@ pub fn listens_at(config: &FleetConfig, folder: &Path) -> Result<String, UserErr
 }
 
 /// No links can be taken at an address; `key` is where another one can be said.
-pub fn taken(listen: &str, (error, key): (&io::Error, &str)) -> UserError {
+pub fn taken(listen: &str, error: &io::Error, key: &str) -> UserError {
     let message = format!(
         "cannot listen for fleet links on {listen}: {error}: expected a free local address in `{key}`, \
          such as 127.0.0.1:7703"
@@ -668,7 +669,8 @@ impl FleetControl for CallersFleet {
             let Some(shared) = self.shared()? else {
                 return self.members().await?.revoke(&node, trail).await;
             };
-            let (listed, all) = (self.fleet.nodes().await?, self.fleet.recorded().await?);
+            let listed = self.fleet.nodes().await?;
+            let all = self.fleet.recorded().await?;
             shared.revoke(&self.caller, &node, [&listed, &all]).await
         })
     }
@@ -690,7 +692,9 @@ impl FleetControl for CallersFleet {
 /// for none of the tenants.
 fn leave_out_ways(node: &mut FleetNode) {
     node.address.clear();
-    (node.round_trip_us, node.lag, node.problem) = (None, None, None);
+    node.round_trip_us = None;
+    node.lag = None;
+    node.problem = None;
     node.cluster = None;
 }
 

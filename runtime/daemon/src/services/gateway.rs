@@ -204,7 +204,8 @@ impl Gateway for Desk {
     }
 
     fn ask_in_task(&self, token: String, mut question: Question, deltas: DeltaSink) -> PendingReply {
-        let (shared, caller) = (Arc::clone(&self.service.shared), self.caller.clone());
+        let shared = Arc::clone(&self.service.shared);
+        let caller = self.caller.clone();
         if let Some(raw) = &mut question.raw {
             raw.delivery.own_model = Some(shared.own_model(&caller, raw));
         }
@@ -217,13 +218,14 @@ impl Gateway for Desk {
 
     fn ask(&self, call: PlainCall, deltas: DeltaSink) -> Answer<'_, (JobId, PendingReply)> {
         Box::pin(async move {
-            let (shared, caller) = (Arc::clone(&self.service.shared), self.caller.clone());
+            let shared = Arc::clone(&self.service.shared);
+            let caller = self.caller.clone();
             let jobs = shared.parts.jobs.clone();
             // A client that leaves between these two steps must not leave a job without its call.
             let starting = async move {
                 let job_id = shared.submit_call(&caller, &call).await?;
                 shared.link_receipt(&caller, &call, job_id).await;
-                let reply = shared.make_call((caller, job_id), Box::new(call.question), deltas);
+                let reply = shared.make_call(caller, job_id, Box::new(call.question), deltas);
                 Ok(((job_id, reply), std::future::ready(())))
             };
             jobs.carry_out(starting).await

@@ -160,7 +160,7 @@ enum Cause {
 
 /// Why a job goes that has ended so long ago and is to be kept for so long, while its tenant takes this many bytes too many; nothing
 /// where it stays.
-fn cause((age, keep): (Millis, Millis), surplus: u64) -> Option<Cause> {
+fn cause(age: Millis, keep: Millis, surplus: u64) -> Option<Cause> {
     if age >= keep {
         return Some(Cause::Age);
     }
@@ -219,10 +219,12 @@ impl Collector {
         caller: &Caller,
         request: CollectionRequest,
     ) -> Result<Collection, UserError> {
-        let (collector, caller, dry_run) = (Arc::clone(self), caller.clone(), request.dry_run);
+        let collector = Arc::clone(self);
+        let caller = caller.clone();
+        let dry_run = request.dry_run;
         let collect = move || async move {
             let collected = collector.collect_and_go_on(dry_run).await;
-            collector.recorded((&caller, dry_run), collected).await
+            collector.recorded(&caller, dry_run, collected).await
         };
         let outcome = self.rounds.outcome(dry_run, request.round, collect).await?;
         Ok(outcome.unwrap_or_else(|round| Collection {
@@ -235,7 +237,8 @@ impl Collector {
     /// makes the room for it.
     pub async fn recorded(
         &self,
-        (caller, dry_run): (&Caller, bool),
+        caller: &Caller,
+        dry_run: bool,
         collected: Result<Collection, UserError>,
     ) -> Result<Collection, UserError> {
         if dry_run {
@@ -290,7 +293,8 @@ impl Collector {
             bundles,
             ..
         } = &self.arguments;
-        let (keep, now) = (serve.now().keep, self.arguments.clock.now());
+        let keep = serve.now().keep;
+        let now = self.arguments.clock.now();
         let mut collection = Collection::default();
         // The round continues without current sizes, since the store may need the room to update them.
         let mut surpluses = Surpluses::new();
@@ -299,7 +303,7 @@ impl Collector {
             warn!(%problem, "cannot check the disk quotas");
         }
         let gone = self
-            .collect_jobs((now, dry_run), surpluses, &mut collection)
+            .collect_jobs(now, dry_run, surpluses, &mut collection)
             .await?;
         if !dry_run {
             self.demand_leader()?;
@@ -315,7 +319,8 @@ impl Collector {
         // What journals name comes last: a damaged one keeps all of it, and must not keep the rest as well.
         self.demand_leader()?;
         let (uploads, bytes) = self.collect_uploads(ago(now, keep.uploads), dry_run).await?;
-        (collection.program_folders, collection.uploads) = (laid_out.0, uploads);
+        collection.program_folders = laid_out.0;
+        collection.uploads = uploads;
         let freed = if dry_run {
             store.would_free(gone.iter().copied().collect()).await?
         } else {
@@ -323,7 +328,8 @@ impl Collector {
             store.sweep().await?
         };
         let receipts = self.collect_receipts(&gone, dry_run).await?;
-        (collection.bodies, collection.receipts) = (freed.bodies, receipts.0);
+        collection.bodies = freed.bodies;
+        collection.receipts = receipts.0;
         collection.bytes = freed.bytes + bytes + laid_out.1 + receipts.1;
         if !dry_run {
             self.clear_files(collection.bytes > 0).await;
@@ -431,7 +437,8 @@ impl Collector {
     /// Removes the ended jobs that go, or only counts them, and answers which they are.
     async fn collect_jobs(
         &self,
-        (now, dry_run): (Timestamp, bool),
+        now: Timestamp,
+        dry_run: bool,
         mut surpluses: Surpluses,
         collection: &mut Collection,
     ) -> Result<BTreeSet<JobId>, UserError> {
@@ -469,7 +476,7 @@ impl Collector {
                     Some(parent) => {
                         (gone.contains(&parent) || store.job(parent).await?.is_none()).then_some(Cause::Age)
                     }
-                    None => cause((age, keep), surplus),
+                    None => cause(age, keep, surplus),
                 };
                 let Some(cause) = cause else {
                     continue;
@@ -525,7 +532,8 @@ impl Collector {
         };
         let mut unused = uploads.store.list(filter).await?;
         self.leave_out_inputs(&mut unused).await?;
-        let (mut removed, mut freed) = (0, 0);
+        let mut removed = 0;
+        let mut freed = 0;
         for upload in unused {
             let bytes = upload.bytes;
             if dry_run || uploads.store.remove(upload).await? {

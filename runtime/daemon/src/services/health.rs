@@ -296,7 +296,9 @@ impl Vitals {
         if let Some(local) = probed.local.clone() {
             let checking = "the store is being checked for damage".to_owned();
             self.report(Concern::Store, Some(checking));
-            tasks = tasks.with("integrity", (self.clone(), local), integrity::watch);
+            tasks = tasks.with("integrity", (self.clone(), local), |(vitals, store)| {
+                integrity::watch(vitals, store)
+            });
         }
         let probed = Arc::new(probed);
         for &part in parts {

@@ -148,7 +148,8 @@ impl Shared {
         caller: &Caller,
         applied: &mut Applied,
     ) -> Result<Option<Hold>, UserError> {
-        let (scope, cuts_off) = (&request.scope, request.cuts_off);
+        let scope = &request.scope;
+        let cuts_off = request.cuts_off;
         // However many jobs developers have paused, an operator can stop everything.
         let is_alike = |other: &Scope| matches!(other, Scope::Job(_)) == matches!(scope, Scope::Job(_));
         let mut standing = self.holds.list();
@@ -191,7 +192,7 @@ impl Shared {
             Some(_) => self.holds.cut_off(&hold),
             None => self.holds.set(hold.clone()),
         }
-        let entry = self.entry((if cuts_off { "kill" } else { "pause" }, scope), caller);
+        let entry = self.entry(if cuts_off { "kill" } else { "pause" }, scope, caller);
         let change = ControlChange::Swap(ControlSpace::Holds, row);
         let written = self.control.record(entry, Some(change)).await;
         match known {
@@ -210,7 +211,7 @@ impl Shared {
 
     /// What is on record of what a caller does with a part of the work. What concerns one tenant is told to it, also where an
     /// operator of all tenants does it.
-    fn entry(&self, (command, scope): (&str, &Scope), caller: &Caller) -> AuditEntry {
+    fn entry(&self, command: &str, scope: &Scope, caller: &Caller) -> AuditEntry {
         let by = (caller, self.clock.now());
         let mut entry = AuditEntry::new(by, command, &scope.to_string(), AuditEntry::DONE);
         if let Scope::Tenant(tenant) = scope {
@@ -227,7 +228,7 @@ impl Shared {
             let name = name_of(hold.tenant.as_ref(), scope);
             let version = applied.get(&name).map_or(0, |stored| stored.version);
             let change = ControlChange::Remove(ControlSpace::Holds, name, version);
-            let entry = self.entry(("resume", scope), caller);
+            let entry = self.entry("resume", scope, caller);
             if self.control.record(entry, Some(change)).await? {
                 self.holds.remove(&hold);
                 info!(%scope, by = caller.name, "lifted a hold");
@@ -375,7 +376,8 @@ impl HoldControl for HoldDesk {
             }
             self.check(&request.scope, &request.because).await?;
             self.make_room().await;
-            let (shared, caller) = (Arc::clone(&self.service.shared), self.caller.clone());
+            let shared = Arc::clone(&self.service.shared);
+            let caller = self.caller.clone();
             let holding = async move { Ok((shared.hold(request, &caller).await?, ready(()))) };
             let held = self.service.shared.jobs.carry_out(holding).await;
             if held.is_err() {
@@ -390,7 +392,8 @@ impl HoldControl for HoldDesk {
 
     fn lift(&self, scope: Scope) -> Answer<'_, ()> {
         Box::pin(async move {
-            let (shared, caller) = (Arc::clone(&self.service.shared), self.caller.clone());
+            let shared = Arc::clone(&self.service.shared);
+            let caller = self.caller.clone();
             let going_on = self.service.shared.jobs.going_on_with_held();
             let stopped = match &scope {
                 Scope::Provider(name) => self.service.shared.jobs.going_on_after(name, &caller).await?,
@@ -400,7 +403,7 @@ impl HoldControl for HoldDesk {
                 match shared.lift(&scope, &caller).await {
                     // It has failed, and no operator has held it back.
                     Err(problem) if problem.code == &codes::HOLD_NOT_FOUND && stopped.is_some() => {
-                        let entry = shared.entry(("resume", &scope), &caller);
+                        let entry = shared.entry("resume", &scope, &caller);
                         shared.control.record(entry, None).await?;
                     }
                     lifted => lifted?,
@@ -425,7 +428,8 @@ impl HoldControl for HoldDesk {
         Box::pin(async move {
             levels::check(&request.scope)?;
             self.check(&request.scope, &request.because).await?;
-            let (shared, caller) = (Arc::clone(&self.service.shared), self.caller.clone());
+            let shared = Arc::clone(&self.service.shared);
+            let caller = self.caller.clone();
             let degrading = async move { Ok((shared.degrade(request, &caller).await?, ready(()))) };
             self.service.shared.jobs.carry_out(degrading).await
         })

@@ -77,7 +77,8 @@ pub(crate) struct Reports(pub(crate) Arc<Inspector>, pub(crate) Caller);
 impl Inspection for Reports {
     fn activity(&self) -> Answer<'_, Activity> {
         Box::pin(async move {
-            let (Self(inspector, caller), mut activity) = (self, Activity::default());
+            let Self(inspector, caller) = self;
+            let mut activity = Activity::default();
             let cards = inspector.schedules.cluster.cards();
             for row in inspector.schedules.cluster.coordinator().owned().await? {
                 let node = row
@@ -92,7 +93,8 @@ impl Inspection for Reports {
             }
             (activity.workers, activity.unanswered) = inspector.gateway.workers().await;
             activity.workers.retain(|group| caller.sees(&group.tenant));
-            let (outages, mut names) = (inspector.models.outages(), inspector.models.providers_with_keys());
+            let outages = inspector.models.outages();
+            let mut names = inspector.models.providers_with_keys();
             names.extend(inspector.models.configured_providers());
             names.extend(outages.iter().map(|(name, ..)| name.clone()));
             for name in names {
@@ -122,12 +124,13 @@ impl Inspection for Reports {
 
     fn citation(&self, job_id: JobId, number: u32) -> Answer<'_, CitedSource> {
         Box::pin(async move {
-            let (service, missing) = (&self.0.schedules.jobs, || {
+            let service = &self.0.schedules.jobs;
+            let missing = || {
                 UserError::new(
                     &codes::ARTIFACT_NOT_FOUND,
                     format!("the job's result has no citation {number}"),
                 )
-            });
+            };
             let jobs = service.reads(&self.1);
             let result = jobs
                 .body(job_id, jobs.show(job_id).await?.row.output.ok_or_else(missing)?)
@@ -154,12 +157,10 @@ impl Inspection for Reports {
                     .collect()
             } else {
                 let spec = jobs.spec(job_id).await?.ok_or_else(missing)?;
-                let (open, service, path, is_owner) = (
-                    Arc::clone(&self.0.open_sources),
-                    service.clone(),
-                    cited.path.clone(),
-                    self.1.is_owner,
-                );
+                let open = Arc::clone(&self.0.open_sources);
+                let service = service.clone();
+                let path = cited.path.clone();
+                let is_owner = self.1.is_owner;
                 let reading = tokio::task::spawn_blocking(move || {
                     if !is_owner {
                         service.admission().readmit(&spec)?;

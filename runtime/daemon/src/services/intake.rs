@@ -116,7 +116,7 @@ impl Admission for Intake {
         let named = spec.bundle.take();
         let bundle = named
             .clone()
-            .map(|named| self.bundle((caller, &spec.tenant), named));
+            .map(|named| self.bundle(caller, &spec.tenant, named));
         spec.bundle = bundle.transpose()?;
         self.check_models(caller, &spec, named.as_ref())?;
         check_commands(&spec)?;
@@ -125,7 +125,8 @@ impl Admission for Intake {
     }
 
     fn readmit(&self, spec: &JobSpec) -> Result<(), UserError> {
-        let (serve, tenant) = (self.serve.now(), &spec.tenant);
+        let serve = self.serve.now();
+        let tenant = &spec.tenant;
         let is_folder_lost = |input: &InputSpec| {
             if let Input::Folder(name, _) = Input::of(&input.path, tenant) {
                 return are_for_others(serve.folders.get(name).into_iter(), tenant);
@@ -158,7 +159,8 @@ impl Admission for Intake {
     }
 
     fn check_fork(&self, caller: &Caller, spec: &JobSpec) -> Result<(), UserError> {
-        let (serve, tenant) = (self.serve.now(), &spec.tenant);
+        let serve = self.serve.now();
+        let tenant = &spec.tenant;
         let is_open = |input: &InputSpec| match Input::of(&input.path, tenant) {
             Input::Upload(..) | Input::Folder(..) => true,
             Input::Local => {
@@ -332,11 +334,7 @@ impl Intake {
     }
 
     /// Where the bundle lies that is meant.
-    fn bundle(
-        &self,
-        (caller, tenant): (&Caller, &TenantId),
-        named: BundleRef,
-    ) -> Result<BundleRef, UserError> {
+    fn bundle(&self, caller: &Caller, tenant: &TenantId, named: BundleRef) -> Result<BundleRef, UserError> {
         let serve = self.serve.now();
         let refused = |name: &Path| {
             let message = format!(
@@ -391,7 +389,7 @@ impl Intake {
         }
         let roles = match (&spec.bundle, named) {
             (Some(BundleRef::Folder(folder)), Some(BundleRef::Folder(name))) => {
-                Some(bundles::open_for(caller, (&shown(name), folder))?)
+                Some(bundles::open_for(caller, &shown(name), folder)?)
             }
             _ => None,
         };
@@ -544,7 +542,8 @@ impl Uploads for Inbox {
             // It is unpacked when all of it is there: a slow caller must not hold a thread.
             let draft = self.files.local.draft().map_err(not_kept)?;
             let draft = received(draft, archive).await?;
-            let (store, tenant) = (Arc::clone(&self.files.store), self.tenant.clone());
+            let store = Arc::clone(&self.files.store);
+            let tenant = self.tenant.clone();
             let bytes_max = self.serve.now().tenant(&tenant).uploads_bytes_max;
             // It completes even if the caller disconnects, so that no draft remains.
             let taking = tokio::task::spawn_blocking(move || {

@@ -313,7 +313,8 @@ impl JobService {
         if jobs.is_empty() {
             return Ok(None);
         }
-        let (shared, provider) = (Arc::clone(&self.shared), provider.to_owned());
+        let shared = Arc::clone(&self.shared);
+        let provider = provider.to_owned();
         let going_on = async move { opening::wake(&shared, jobs, Some(&provider)).await };
         Ok(Some(Box::pin(going_on)))
     }
@@ -447,10 +448,10 @@ pub fn recorded(
     clock: Arc<dyn Clock>,
     is_held: Arc<dyn Fn() -> bool + Send + Sync>,
 ) -> Arc<dyn JobReads> {
-    let held = (store, Arc::default());
     Arc::new(Reads(Wall::new(
         Caller::owner(),
-        held,
+        store,
+        Arc::default(),
         Leads::Other(is_held, clock),
     )))
 }
@@ -458,8 +459,12 @@ pub fn recorded(
 impl Shared {
     /// The jobs as this caller sees them.
     fn wall(self: &Arc<Self>, caller: &Caller) -> Wall {
-        let held = (Arc::clone(&self.store), Arc::clone(&self.bodies));
-        Wall::new(caller.clone(), held, Leads::Own(Arc::clone(self)))
+        Wall::new(
+            caller.clone(),
+            Arc::clone(&self.store),
+            Arc::clone(&self.bodies),
+            Leads::Own(Arc::clone(self)),
+        )
     }
 
     /// Waits for the turn to change a job or its ownership.

@@ -307,7 +307,8 @@ impl Shared {
     /// Replaces the keys in memory by the stored ones.
     async fn reload(&self) -> Result<(), UserError> {
         let _alone = self.changing.lock().await;
-        let (mut stored, mut damaged) = (BTreeSet::new(), BTreeMap::new());
+        let mut stored = BTreeSet::new();
+        let mut damaged = BTreeMap::new();
         for row in rows::all(&*self.store, ControlSpace::Keys).await? {
             match Record::read(&row) {
                 Ok(record) => {
@@ -408,7 +409,8 @@ impl Shared {
     fn why_unused(&self, file: &Path) -> Option<String> {
         let why = match given_key(file) {
             Ok(parts) => {
-                let (known, now) = (self.known(), self.clock.now());
+                let known = self.known();
+                let now = self.clock.now();
                 let own = known
                     .get(&parts.id)
                     .filter(|key| parts.hash == *key.hash.as_bytes());
@@ -622,7 +624,8 @@ impl KeyDesk {
         if self.caller.role == Role::Admin {
             return Ok(());
         }
-        let (name, role) = (&self.caller.name, self.caller.role.as_str());
+        let name = &self.caller.name;
+        let role = self.caller.role.as_str();
         let message = format!("{name} has the role {role}, but this action requires the role admin");
         Err(UserError::new(&codes::CALLER_REFUSED, message))
     }

@@ -157,7 +157,8 @@ impl Shared {
         scope: Option<ScopePath>,
         read: impl FnOnce(&mut Look) -> Result<T, UserError> + Send + 'static,
     ) -> Result<T, UserError> {
-        let (shared, room) = (Arc::clone(self), Arc::clone(&self.looks).acquire_owned().await);
+        let shared = Arc::clone(self);
+        let room = Arc::clone(&self.looks).acquire_owned().await;
         let looking = tokio::task::spawn_blocking(move || {
             // It is held until the look has ended, also where the caller does not wait for that.
             let _room = room;

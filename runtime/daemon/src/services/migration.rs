@@ -151,12 +151,11 @@ struct Move<'a> {
 
 impl Move<'_> {
     async fn run(&self, origin: &str) -> Result<Summary, UserError> {
-        let (dir, database) = (&self.config.data.dir, &self.database);
+        let dir = &self.config.data.dir;
+        let database = &self.database;
         (self.progress)("verifying the data directory".to_owned());
-        let (journals, trail) = (
-            self.source.verify(None).await?,
-            self.control.verify_trail().await?,
-        );
+        let journals = self.source.verify(None).await?;
+        let trail = self.control.verify_trail().await?;
         if let Some(flaw) = first_flaw(&journals).or_else(|| trail.flaws.first().cloned()) {
             let message = format!("the data directory is damaged, so it was not moved: {flaw}");
             return Err(UserError::new(&codes::DATA_CORRUPT, message));
@@ -206,7 +205,8 @@ impl Move<'_> {
     /// Copies all journals, and returns the number of open jobs.
     async fn copy_journals(&self) -> Result<u64, StoreError> {
         let job_ids = self.source.job_ids().await?;
-        let (total, mut open) = (job_ids.len(), 0);
+        let total = job_ids.len();
+        let mut open = 0;
         let copies = stream::iter(job_ids).map(|job_id| self.copy_journal(job_id));
         let mut copies = copies.buffer_unordered(JOURNALS_AT_ONCE).enumerate();
         while let Some((done, is_open)) = copies.next().await {

@@ -118,7 +118,8 @@ impl PrivatePaths {
     pub(crate) fn follow(&self, cluster: &Cluster, control: Arc<dyn ControlStore>) {
         let paths = self.clone();
         cluster.on_change(&[ControlSpace::Settings], move || {
-            let (paths, control) = (paths.clone(), Arc::clone(&control));
+            let paths = paths.clone();
+            let control = Arc::clone(&control);
             Box::pin(async move { Ok(paths.load(&*control).await?) })
         });
     }

@@ -295,7 +295,9 @@ impl Rollouts {
         asked: Option<(&Caller, &str)>,
         mut change: impl FnMut(&mut Record) -> Result<(), UserError> + Send,
     ) -> Result<Arc<Record>, UserError> {
-        let (_alone, control, name) = (self.changing.lock().await, &self.parts.control, subject.row());
+        let _alone = self.changing.lock().await;
+        let control = &self.parts.control;
+        let name = subject.row();
         for _ in 0..ATTEMPTS_MAX {
             let (version, old) = self.load(&name).await?;
             let mut record = old.clone();
@@ -396,7 +398,8 @@ impl Rollouts {
 
     /// Keeps a row unless a newer one is known, and returns it.
     fn remember(&self, subject: Subject, version: u64, record: Record) -> Arc<Record> {
-        let (mut records, record) = (lock(&self.records), Arc::new(record));
+        let mut records = lock(&self.records);
+        let record = Arc::new(record);
         let known = records.entry(subject).or_default();
         if known.0 < version {
             if known.1.withdrawn != record.withdrawn {

@@ -66,7 +66,8 @@ pub(super) async fn load<T: DeserializeOwned>(
 pub(super) async fn save(
     control: &dyn ControlStore,
     space: ControlSpace,
-    (name, version): (&str, u64),
+    name: &str,
+    version: u64,
     value: &(impl Serialize + Sync),
 ) -> Result<bool, StoreError> {
     let value = serde_json::to_vec(value).map_err(|error| StoreError::Invalid {

@@ -24,7 +24,8 @@ const COMPARE_EVERY: Duration = Duration::from_millis(250);
 
 /// Returns the hashes of the limits and prices. Limits that depend on the size of a machine are left out.
 pub(crate) fn hashes(config: &Config, imported: Option<&PriceTable>) -> Hashes {
-    let (serve, models) = (&config.serve, &config.models);
+    let serve = &config.serve;
+    let models = &config.models;
     // The day of an import does not matter.
     let tables = [Some(PriceTable::built_in()), imported].map(|table| json!(table)["models"].take());
     let values: [(&str, Value); 9] = [
@@ -80,7 +81,7 @@ pub fn warning(cards: &BTreeMap<NodeId, NodeCard>) -> Option<String> {
 }
 
 /// Keeps this node's hashes in its card, and reports differences in the log and the gauge.
-pub(crate) async fn watch((cluster, own): (Cluster, watch::Receiver<Hashes>)) {
+pub(crate) async fn watch(cluster: Cluster, own: watch::Receiver<Hashes>) {
     let mut reported = None;
     loop {
         let hashes = own.borrow().clone();

@@ -24,7 +24,8 @@ impl Secrets {
         named: &[SecretRef],
         form: SignatureForm,
     ) -> Result<Self, String> {
-        let (vault, named) = (Arc::clone(vault), named.to_vec());
+        let vault = Arc::clone(vault);
+        let named = named.to_vec();
         let key = move |of: &SecretRef| {
             key_of(&vault.value(of)?, form).ok_or_else(|| {
                 format!("invalid secret at `{of}`: expected `whsec_` and at least 24 bytes in Base64, such as from `openssl rand -base64 32`")

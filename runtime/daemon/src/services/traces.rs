@@ -227,7 +227,8 @@ impl Exporter {
 
     /// Waits until journals have grown, or until it is time to end, which is answered.
     async fn wait(&mut self, is_quiet: bool) -> Result<bool, Ended> {
-        let (store, ending) = (Arc::clone(&self.store), &mut self.ending);
+        let store = Arc::clone(&self.store);
+        let ending = &mut self.ending;
         let growing = async {
             if is_quiet {
                 store.grows().await;
@@ -320,7 +321,8 @@ impl Exporter {
 
     /// Takes in the next frame of a job, and sends its spans when there are enough for a request.
     async fn take(&mut self, job: &mut Followed, frame: &NewFrame) -> Result<(), Ended> {
-        (job.next_seq, job.grown_at) = (frame.seq + 1, frame.at);
+        job.next_seq = frame.seq + 1;
+        job.grown_at = frame.at;
         let finished = job.spans.take(&frame.events, frame.at);
         if frame.at < job.sent_until || !job.spans.is_sampled(self.sampler) {
             return Ok(());
@@ -328,7 +330,7 @@ impl Exporter {
         // One frame may hold the ends of thousands of tasks.
         for Finished { mut span, bodies } in finished {
             span.attributes.extend(match bodies {
-                Some(Bodies::All(request, answer)) => content::of_step(&*self.store, (request, answer)).await,
+                Some(Bodies::All(request, answer)) => content::of_step(&*self.store, request, answer).await,
                 Some(Bodies::Reply(answer)) => content::of_reply(&*self.store, answer).await,
                 None => Vec::new(),
             });

@@ -176,7 +176,8 @@ impl Upkeep for CallersUpkeep {
     fn reload(&self) -> Answer<'_, Reloaded> {
         Box::pin(async move {
             self.demand_all_tenants()?;
-            let (reloader, caller) = (Arc::clone(&self.service.reloader), self.caller.clone());
+            let reloader = Arc::clone(&self.service.reloader);
+            let caller = self.caller.clone();
             let reloading = async move { Ok((reloader.reload(&caller).await?, std::future::ready(()))) };
             self.service.jobs.carry_out(reloading).await
         })

@@ -25,9 +25,11 @@ const CHECK_EVERY: Duration = Duration::from_millis(250);
 impl Webhooks {
     /// Sends webhooks for as long as it is polled.
     pub(crate) async fn run(self) {
-        let (mut since, mut previous) = (self.started_at, BTreeMap::new());
+        let mut since = self.started_at;
+        let mut previous = BTreeMap::new();
         loop {
-            let (is_leader, endpoints) = (self.cluster.is_leader(), self.serve.now().webhooks.clone());
+            let is_leader = self.cluster.is_leader();
+            let endpoints = self.serve.now().webhooks.clone();
             let first = since;
             let sending = async {
                 if is_leader {
@@ -59,10 +61,8 @@ impl Webhooks {
         previous: &BTreeMap<String, WebhookConfig>,
         endpoints: &BTreeMap<String, WebhookConfig>,
     ) -> Result<(), StoreError> {
-        let (rows, now) = (
-            rows::all(&*self.control, ControlSpace::Webhooks).await?,
-            self.clock.now(),
-        );
+        let rows = rows::all(&*self.control, ControlSpace::Webhooks).await?;
+        let now = self.clock.now();
         let is_stale = |row: &&ControlRow| {
             serde_json::from_slice::<cursor::Cursor>(&row.value)
                 .is_ok_and(|cursor| cursor.until.0 + sender::RETRY_MS_MAX < now.0)

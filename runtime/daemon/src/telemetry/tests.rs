@@ -161,7 +161,8 @@ fn fill() {
 fn a_page_for_many_tenants_is_short_and_soon_written() {
     let recorder = recorder().expect("the buckets are in order");
     metrics::with_local_recorder(&recorder, fill);
-    let (handle, clock) = (recorder.handle(), SystemClock::new());
+    let handle = recorder.handle();
+    let clock = SystemClock::new();
     let pages = (0..10).map(|_| {
         let began = clock.mono();
         let bytes = handle.render().len();

@@ -81,7 +81,8 @@ fn shifted(mut rest: &[u8], [enter, leave]: [&[u8]; 2], encoding: &'static Encod
     let mut is_shifted = false;
     while let [first, tail @ ..] = rest {
         if let Some(after) = rest.strip_prefix(if is_shifted { leave } else { enter }) {
-            (is_shifted, rest) = (!is_shifted, after);
+            is_shifted = !is_shifted;
+            rest = after;
         } else if let (true, 0x21..=0x7E, [second, after @ ..]) = (is_shifted, first, tail) {
             bytes.extend([first | 0x80, second | 0x80]);
             rest = after;

@@ -9,7 +9,8 @@ pub(super) fn date(value: ExcelDateTime) -> String {
     let seconds = (days.abs() * DAY_SECONDS).round();
     if value.is_duration() {
         let sign = if days < 0.0 { "-" } else { "" };
-        let (hours, minutes) = ((seconds / 3600.0).floor(), (seconds % 3600.0 / 60.0).floor());
+        let hours = (seconds / 3600.0).floor();
+        let minutes = (seconds % 3600.0 / 60.0).floor();
         return format!("{sign}{hours}:{minutes:02}:{:02}", seconds % 60.0);
     }
     // The year 10000, which no spreadsheet shows as a date.

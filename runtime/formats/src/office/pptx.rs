@@ -21,7 +21,8 @@ pub(super) fn read(
     let targets = relationships.by_id();
     let presentation = xml::parse(source)?;
     let mut text = Text::default();
-    let (mut has_text, mut reason) = (false, package.textless());
+    let mut has_text = false;
+    let mut reason = package.textless();
     let mut visited = HashSet::new();
     let slides = presentation
         .at(&["sldIdLst"])

@@ -35,12 +35,7 @@ struct Line<'a> {
 }
 
 impl Sheet {
-    pub(super) fn insert(
-        &mut self,
-        (row, column): (u32, u32),
-        value: Value,
-        budget: &mut Budget,
-    ) -> Result<()> {
+    pub(super) fn insert(&mut self, row: u32, column: u32, value: Value, budget: &mut Budget) -> Result<()> {
         if !value.text.is_empty() {
             budget.spend(value.text.len() + " | ".len())?;
             let cells = self.0.entry(row).or_default();
@@ -67,7 +62,7 @@ impl Sheet {
             let value = value.clone();
             let rows: Vec<u32> = self.0.range(top..=bottom).skip(1).map(|(row, _)| *row).collect();
             for row in rows {
-                self.insert((row, left), value.clone(), budget)?;
+                self.insert(row, left, value.clone(), budget)?;
             }
         }
         Ok(())

@@ -39,7 +39,8 @@ pub(super) fn read_xlsx(package: &mut Package) -> Result<Extracted> {
             value.is_bold = style
                 .and_then(|style| style.font.as_ref())
                 .is_some_and(calamine::Font::is_bold);
-            sheet.insert(cell.get_position(), value, &mut budget)?;
+            let (row, column) = cell.get_position();
+            sheet.insert(row, column, value, &mut budget)?;
         }
         drop(cells);
         if has_merges {
@@ -100,11 +101,7 @@ fn read_ranges<'a, W: Reader<Cursor<&'a [u8]>>>(
         for (cells, row) in range.rows().zip(top..) {
             for (data, column) in cells.iter().zip(left..).filter(|(data, _)| **data != Data::Empty) {
                 let code = codes.get(index).and_then(|codes| codes.get(&(row, column)));
-                sheet.insert(
-                    (row, column),
-                    value_of(data, code.map(AsRef::as_ref)),
-                    &mut budget,
-                )?;
+                sheet.insert(row, column, value_of(data, code.map(AsRef::as_ref)), &mut budget)?;
             }
         }
         sheet.merge(&merges(&workbook, &name), &mut budget)?;

@@ -270,8 +270,10 @@ impl<'a> Interpreter<'a> {
         // Positions are measured along and across the text's direction, so rotated pages need no special case.
         let [xx, xy, yx, yy, x, y] = product(state.text, state.transform);
         let scale = xx.hypot(xy);
-        let (cos, sin) = (xx / scale, xy / scale);
-        let (start, unit) = (x * cos + y * sin, scale * state.stretch);
+        let cos = xx / scale;
+        let sin = xy / scale;
+        let start = x * cos + y * sin;
+        let unit = scale * state.stretch;
         let mut place = Placement {
             left: start,
             right: start,
@@ -345,7 +347,8 @@ impl State {
             }
             (b"T*" | b"'" | b"\"", _) => {
                 if let [Number(word), Number(letter), Token::String(_)] = *operands {
-                    (self.word_spacing, self.letter_spacing) = (word, letter);
+                    self.word_spacing = word;
+                    self.letter_spacing = letter;
                 }
                 self.start_line(moved(self.line, 0.0, -self.leading));
             }
@@ -359,7 +362,8 @@ impl State {
     }
 
     const fn start_line(&mut self, matrix: Matrix) {
-        (self.line, self.text) = (matrix, matrix);
+        self.line = matrix;
+        self.text = matrix;
     }
 }
 

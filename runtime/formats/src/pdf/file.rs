@@ -206,7 +206,8 @@ fn with_new_index(bytes: &[u8]) -> Option<Vec<u8>> {
     for (id, (offset, generation)) in &offsets {
         writeln!(index, "{id} 1\n{offset:010} {generation:05} n ").ok()?;
     }
-    let (size, start) = (u64::from(*offsets.last_key_value()?.0) + 1, bytes.len() + 1);
+    let size = u64::from(*offsets.last_key_value()?.0) + 1;
+    let start = bytes.len() + 1;
     writeln!(
         index,
         "trailer\n<</Size {size}/Root {root} {root_generation} R>>\nstartxref\n{start}\n%%EOF"

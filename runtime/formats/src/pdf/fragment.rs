@@ -103,7 +103,8 @@ impl Fragments {
                 last.text.push_str(text);
                 last.right = place.right;
                 if place.size > last.size {
-                    (last.size, last.y) = (place.size, place.y);
+                    last.size = place.size;
+                    last.y = place.y;
                 }
                 return;
             }

@@ -53,7 +53,8 @@ impl Span {
     }
 
     fn is_aligned_with(self, other: Self) -> bool {
-        let (left, right) = (self.left - other.left, self.right - other.right);
+        let left = self.left - other.left;
+        let right = self.right - other.right;
         left.abs() < 2.0 || right.abs() < 2.0 || (left + right).abs() < 5.0
     }
 }
@@ -145,7 +146,8 @@ fn table<'a>(fragments: &'a [Fragment], start: usize, header: Vec<Cell<'a>>) -> 
         end += length(&next);
         match with_row(&columns, &rows[..=regular], &next) {
             Some(widened) if is_row && next.len() > 1 => {
-                (columns, regular) = (widened, rows.len());
+                columns = widened;
+                regular = rows.len();
                 complete = (rows.len() + 1, end, columns.clone());
             }
             // A label or a row with merged cells belongs to the table only if a regular row follows it.

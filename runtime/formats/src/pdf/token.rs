@@ -166,7 +166,9 @@ fn name(word: &[u8]) -> Vec<u8> {
 }
 
 fn number(word: &[u8]) -> Option<f64> {
-    let (mut value, mut divisor, mut step) = (0.0, 1.0, 1.0);
+    let mut value = 0.0;
+    let mut divisor = 1.0;
+    let mut step = 1.0;
     for &byte in word {
         match byte {
             b'0'..=b'9' => (value, divisor) = (value * 10.0 + f64::from(byte - b'0'), divisor * step),

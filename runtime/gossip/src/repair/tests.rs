@@ -25,7 +25,8 @@ fn answer(tree: &Tree, body: &[u8]) -> Answer {
 fn no_more_ranges_are_told_than_the_bound() {
     // One entry in each of the sixteen ranges below the top.
     let theirs = Tree((0..16).map(|place| (child(0, 0, place), 1)).collect());
-    let (mut hashes, mut range) = (Vec::new(), Vec::new());
+    let mut hashes = Vec::new();
+    let mut range = Vec::new();
     theirs.put_hashes(&mut hashes, 0, 0);
     Tree::default().put_entries(&mut range, 0, 1);
     let ranges = |times: usize| answer(&Tree::default(), &hashes.repeat(times)).body.len() / range.len();
@@ -70,7 +71,8 @@ fn a_list_above_its_bound_is_damage() {
 fn nothing_lies_below_the_deepest_level() {
     let none = Tree::default();
     for (depth, is_damaged) in [(DEPTH_MAX, false), (DEPTH_MAX + 1, true)] {
-        let (mut entries, mut hashes) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut hashes = Vec::new();
         none.put_entries(&mut entries, 0, depth);
         assert_eq!(answer(&none, &entries).is_damaged, is_damaged);
         // Hashes speak of the ranges one level below.

@@ -128,7 +128,7 @@ fn compare(nodes: &mut [Node], with: u64) {
 }
 
 /// Evidence of a signal of this number, under a count of its node.
-fn evidence(node: u64, (signal, seq): (u64, u64), total: u32) -> Fact {
+fn evidence(node: u64, signal: u64, seq: u64, total: u32) -> Fact {
     Fact::Cell {
         origin: Origin { tenant: 1, node },
         key: CellKey {
@@ -178,8 +178,8 @@ fn facts_come_through_a_relay_and_are_given_once() {
 
 #[test]
 fn a_relay_can_neither_change_nor_invent_nor_strip() {
-    let fact = evidence(1, (1, 1), 5);
-    let changed = evidence(1, (1, 1), 50);
+    let fact = evidence(1, 1, 1, 5);
+    let changed = evidence(1, 1, 1, 50);
     let (_, proof) = signed(1, &fact);
     let longer = proof.clone().map(|proof| [proof.as_slice(), &[0]].concat());
     let mut zone = fact.clone();
@@ -207,7 +207,7 @@ fn a_relay_can_neither_change_nor_invent_nor_strip() {
 /// A snapshot can contain any origin, so a node may hold a reserved one. It stays there and blocks nothing else.
 #[test]
 fn a_stored_fact_of_a_reserved_origin_is_kept_and_does_not_spread() {
-    let reserved = evidence(RESERVED_NODES_START, (1, 1), 5);
+    let reserved = evidence(RESERVED_NODES_START, 1, 1, 5);
     let mut nodes = [node(1, &[2]), node(2, &[1])];
     nodes[0].base.import(vec![reserved.clone()], NOW);
     let advice = nodes[0].learns("Read the introduction before anything else.");
@@ -220,7 +220,7 @@ fn a_stored_fact_of_a_reserved_origin_is_kept_and_does_not_spread() {
 /// Operators see no other counter of the exchange.
 #[test]
 fn what_is_refused_is_counted_by_its_reason() {
-    let fact = evidence(1, (1, 1), 5);
+    let fact = evidence(1, 1, 1, 5);
     let mut never = fact.clone();
     if let Fact::Cell { cell, .. } = &mut never {
         cell.at = u64::MAX;
@@ -298,7 +298,7 @@ fn a_node_speaks_for_no_tenant_that_its_certificate_does_not_name() {
     let own = Origin { tenant: 2, node: 3 };
     let other = Origin { tenant: 1, node: 1 };
     for (fact, expected) in [
-        (evidence(2, (1, 1), 5), Some(Refused::Tenant)),
+        (evidence(2, 1, 1, 5), Some(Refused::Tenant)),
         (tomb(Target::Tenant(1), Why::Erasure), Some(Refused::Tenant)),
         (
             tomb(Target::Origin(other), Why::Quarantine),
@@ -371,7 +371,8 @@ fn what_a_node_may_not_say_it_does_not_tell_of() {
 #[test]
 fn an_older_value_changes_nothing() {
     let mut reader = node(3, &[2]);
-    let (older, newer) = (evidence(1, (1, 1), 5), evidence(1, (1, 2), 6));
+    let older = evidence(1, 1, 1, 5);
+    let newer = evidence(1, 1, 2, 6);
     reader.hears(2, &message(&[signed(1, &newer)]));
     let output = reader.hears(2, &message(&[signed(1, &older)]));
     assert!(output.news.is_empty() && output.refused.is_empty());
@@ -383,7 +384,7 @@ fn nodes_without_keys_pass_over_signatures() {
     let mut reader = node(3, &[]);
     reader.gossip = Gossip::new(Config::new(peer(3), 3));
     reader.gossip.add(peer(2));
-    let fact = evidence(1, (1, 1), 5);
+    let fact = evidence(1, 1, 1, 5);
     reader.hears(2, &message(&[signed(1, &fact)]));
     assert!(reader.holds(&fact));
 }
@@ -391,7 +392,7 @@ fn nodes_without_keys_pass_over_signatures() {
 #[test]
 fn what_one_peer_cannot_prove_others_are_asked_for() {
     let mut reader = node(3, &[1, 2]);
-    let fact = evidence(1, (1, 1), 5);
+    let fact = evidence(1, 1, 1, 5);
     reader.hears(2, &message(&[(fact.clone(), None)]));
     let told = |reader: &Node| (reader.tells(1, &fact), reader.tells(2, &fact));
     assert_eq!(told(&reader), (None, Some(1)));
@@ -402,7 +403,8 @@ fn what_one_peer_cannot_prove_others_are_asked_for() {
 
 #[test]
 fn no_more_streams_are_noted_of_a_peer_than_the_bound() {
-    let (peer, mut shown) = (u64::MAX, Shown::default());
+    let peer = u64::MAX;
+    let mut shown = Shown::default();
     let streams = (0..=SHOWN_STREAMS_MAX as u64).map(|node| Stream {
         origin: Origin { tenant: 1, node },
         inc: 1,
@@ -414,7 +416,7 @@ fn no_more_streams_are_noted_of_a_peer_than_the_bound() {
             after: 0,
             upto: 1,
         };
-        shown.note(peer, (&Versions::new(), span), &streams);
+        shown.note(peer, &Versions::new(), span, &streams);
     }
     assert_eq!(shown.by(peer).count(), SHOWN_STREAMS_MAX);
 }
@@ -424,7 +426,7 @@ fn a_message_is_checked_up_to_the_bound_and_the_rest_is_asked_for() {
     let mut reader = node(3, &[1]);
     let numbers = 1..=CHECKS_MAX as u64 + 1;
     let facts: Vec<_> = numbers
-        .map(|number| signed(1, &evidence(1, (number, number), 5)))
+        .map(|number| signed(1, &evidence(1, number, number, 5)))
         .collect();
     let output = reader.hears(1, &message(&facts));
     assert_eq!((output.news.len(), output.refused.len()), (CHECKS_MAX, 0));
@@ -440,7 +442,7 @@ fn sentence(node: &Node, origin: Origin) -> Option<Why> {
 #[test]
 fn an_origin_that_says_two_things_at_once_is_convicted_on_every_node() {
     let mut nodes = [node(1, &[2, 7]), node(2, &[1, 3, 7]), node(3, &[2])];
-    let facts = [evidence(7, (1, 1), 5), evidence(7, (1, 1), 6)];
+    let facts = [evidence(7, 1, 1, 5), evidence(7, 1, 1, 6)];
     for (node, fact) in nodes.iter_mut().zip(&facts) {
         node.hears(7, &message(&[signed(7, fact)]));
         node.gossip.remove(7);
@@ -457,7 +459,8 @@ fn an_origin_that_says_two_things_at_once_is_convicted_on_every_node() {
 
 #[test]
 fn a_forged_contradiction_convicts_no_origin() {
-    let (one, other) = (evidence(1, (1, 1), 5), evidence(1, (1, 1), 6));
+    let one = evidence(1, 1, 1, 5);
+    let other = evidence(1, 1, 1, 6);
     let tomb = Fact::Tomb {
         stamp: Stamp { inc: 1, seq: 1 },
         tomb: Tomb {

@@ -61,7 +61,7 @@ fn push(left: &mut Side, right: &mut Side, facts: &[Fact]) {
     }
 }
 
-fn write_other(writer: &mut Writer, replica: &mut Replica, (kind, about): (u8, Option<SignalId>)) {
+fn write_other(writer: &mut Writer, replica: &mut Replica, kind: u8, about: Option<SignalId>) {
     let other = Other {
         kind,
         at: 0,
@@ -86,7 +86,8 @@ fn fill(left: &mut Side) {
     .enumerate()
     {
         let signal = signal(u32::try_from(number).expect("small"), share);
-        let (id, scope) = (signal.id, ScopeId::of(&signal.scope));
+        let id = signal.id;
+        let scope = ScopeId::of(&signal.scope);
         writer.signal(&mut left.replica, signal);
         for (family, runs) in [(1, 20), (2, 2)] {
             let key = CellKey {
@@ -95,14 +96,15 @@ fn fill(left: &mut Side) {
                 bundle: BundleClass { family, exact: 0 },
             };
             writer.cell(&mut left.replica, key, START_MS, |cell| {
-                (cell.slow.n, cell.slow.y) = (runs << 16, runs << 16);
+                cell.slow.n = runs << 16;
+                cell.slow.y = runs << 16;
             });
         }
         for kind in [7, 200] {
-            write_other(&mut writer, &mut left.replica, (kind, Some(id)));
+            write_other(&mut writer, &mut left.replica, kind, Some(id));
         }
     }
-    write_other(&mut writer, &mut left.replica, (7, None));
+    write_other(&mut writer, &mut left.replica, 7, None);
     writer.scope_cell(&mut left.replica, ScopeId(1), START_MS, |cell| {
         cell.slow.n = 1 << 16;
     });
@@ -174,8 +176,10 @@ fn fresh_facts_go_out_at_once_and_only_to_those_who_may_have_them() {
 
 #[test]
 fn a_signal_leaves_its_tenant_when_it_has_helped_there() {
-    let (me, stranger) = (peer(1, &[1], &[]), peer(2, &[2], &[]));
-    let (mut left, mut right) = (side(me.clone(), stranger.clone()), side(stranger, me));
+    let me = peer(1, &[1], &[]);
+    let stranger = peer(2, &[2], &[]);
+    let mut left = side(me.clone(), stranger.clone());
+    let mut right = side(stranger, me);
     let shared = signal(1, Visibility::Public);
     let key = CellKey {
         signal: shared.id,
@@ -186,7 +190,8 @@ fn a_signal_leaves_its_tenant_when_it_has_helped_there() {
     writer.signal(&mut left.replica, shared);
     for (runs, successes, is_told) in [(0, 0, false), (9, 2, false), (10, 3, true)] {
         writer.cell(&mut left.replica, key, START_MS, |cell| {
-            (cell.slow.n, cell.slow.y) = (runs << 16, successes << 16);
+            cell.slow.n = runs << 16;
+            cell.slow.y = successes << 16;
         });
         talk(&mut left, &mut right, 3);
         let told = (right.replica.signals().count(), right.replica.cell_count());
@@ -246,8 +251,10 @@ fn what_was_seen_of_a_builtin_signal_goes_to_its_tenant() {
 
 #[test]
 fn bytes_of_harm_are_counted_and_stop_nothing() {
-    let (a, b) = (peer(1, &[1], &[]), peer(2, &[1], &[]));
-    let (mut left, mut right) = (side(a.clone(), b.clone()), side(b, a));
+    let a = peer(1, &[1], &[]);
+    let b = peer(2, &[1], &[]);
+    let mut left = side(a.clone(), b.clone());
+    let mut right = side(b, a);
     fill(&mut left);
     let mut chance = fastrand::Rng::with_seed(3);
     let mut sent: Vec<Vec<u8>> = left
@@ -298,8 +305,10 @@ fn bytes_of_harm_are_counted_and_stop_nothing() {
 
 #[test]
 fn an_origin_that_writes_too_fast_waits_and_loses_nothing() {
-    let (a, b) = (peer(1, &[1], &[]), peer(2, &[1], &[]));
-    let (mut left, mut right) = (side(a.clone(), b.clone()), side(b, a));
+    let a = peer(1, &[1], &[]);
+    let b = peer(2, &[1], &[]);
+    let mut left = side(a.clone(), b.clone());
+    let mut right = side(b, a);
     let bytes = encoded_bytes(&Fact::Cell {
         origin: Origin { tenant: 1, node: 1 },
         key: key(0),
@@ -326,8 +335,10 @@ fn an_origin_that_writes_too_fast_waits_and_loses_nothing() {
 
 #[test]
 fn a_long_way_behind_is_caught_up_in_bounded_messages() {
-    let (a, b) = (peer(1, &[1], &[]), peer(2, &[1], &[]));
-    let (mut left, mut right) = (side(a.clone(), b.clone()), side(b, a));
+    let a = peer(1, &[1], &[]);
+    let b = peer(2, &[1], &[]);
+    let mut left = side(a.clone(), b.clone());
+    let mut right = side(b, a);
     left.gossip.config.message_bytes = 2000;
     let mut writer = Writer::resume(&left.replica, Origin { tenant: 1, node: 1 }, 0);
     for number in 0..500 {
@@ -352,8 +363,10 @@ fn a_long_way_behind_is_caught_up_in_bounded_messages() {
 
 #[test]
 fn a_node_that_joins_has_everything_within_two_rounds() {
-    let (a, b) = (peer(1, &[1], &[]), peer(2, &[1], &[]));
-    let (mut left, mut right) = (side(a.clone(), b.clone()), side(b, a));
+    let a = peer(1, &[1], &[]);
+    let b = peer(2, &[1], &[]);
+    let mut left = side(a.clone(), b.clone());
+    let mut right = side(b, a);
     let mut writer = Writer::resume(&left.replica, Origin { tenant: 1, node: 1 }, 0);
     let mut write = |left: &mut Side, numbers: std::ops::Range<usize>| {
         for number in numbers {
@@ -378,8 +391,10 @@ fn a_node_that_joins_has_everything_within_two_rounds() {
 /// later one, and the node went on with the one that its peer did not ask for.
 #[test]
 fn a_write_that_was_replaced_in_vain_is_asked_for() {
-    let (a, b) = (peer(1, &[1], &[]), peer(2, &[1], &[]));
-    let (mut left, mut right) = (side(a.clone(), b.clone()), side(b, a));
+    let a = peer(1, &[1], &[]);
+    let b = peer(2, &[1], &[]);
+    let mut left = side(a.clone(), b.clone());
+    let mut right = side(b, a);
     let origin = Origin { tenant: 1, node: 1 };
     let mut writer = Writer::resume(&left.replica, origin, 0);
     let mut write = |left: &mut Side, number| {
@@ -404,11 +419,14 @@ fn a_write_that_was_replaced_in_vain_is_asked_for() {
 /// A node had lost what its versions said that it had. For a minute it missed that, and gave it to no other node.
 #[test]
 fn what_a_disk_has_lost_is_found_soon_after_its_node_has_come_back() {
-    let (a, b) = (peer(1, &[1], &[]), peer(2, &[1], &[]));
-    let (mut left, mut right) = (side(a.clone(), b.clone()), side(b, a));
+    let a = peer(1, &[1], &[]);
+    let b = peer(2, &[1], &[]);
+    let mut left = side(a.clone(), b.clone());
+    let mut right = side(b, a);
     fill(&mut left);
     talk(&mut left, &mut right, 6);
-    let (facts, versions) = (rows(&right.replica), right.replica.versions());
+    let facts = rows(&right.replica);
+    let versions = right.replica.versions();
     right.replica = Replica::new(&Params::default());
     right.replica.restore([], &versions, START_MS);
     let is_whole = |right: &Side| rows(&right.replica) == facts;
@@ -511,8 +529,10 @@ fn streams_that_a_peer_invents_fill_no_memory() {
 
 #[test]
 fn two_values_under_one_stamp_give_their_origin_away() {
-    let (a, b) = (peer(1, &[1], &[]), peer(2, &[1], &[]));
-    let (mut left, mut right) = (side(a.clone(), b.clone()), side(b, a));
+    let a = peer(1, &[1], &[]);
+    let b = peer(2, &[1], &[]);
+    let mut left = side(a.clone(), b.clone());
+    let mut right = side(b, a);
     let liar = Origin { tenant: 1, node: 7 };
     for (side, total) in [(&mut left, 1), (&mut right, 2)] {
         let mut writer = Writer::new(liar, Stamp { inc: 0, seq: 0 });

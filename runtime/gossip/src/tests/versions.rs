@@ -78,7 +78,8 @@ fn peer(place: usize) -> Peer {
 
 fn machine(place: usize, seed: u64) -> Gossip {
     let mut config = Config::new(peer(place), seed);
-    (config.tree_rounds, config.first_tree_rounds) = (ROUNDS_BETWEEN_CHECKS, ROUNDS_BETWEEN_CHECKS);
+    config.tree_rounds = ROUNDS_BETWEEN_CHECKS;
+    config.first_tree_rounds = ROUNDS_BETWEEN_CHECKS;
     let mut gossip = Gossip::new(config);
     for other in [place.wrapping_sub(1), place + 1] {
         if other < 3 {
@@ -144,7 +145,8 @@ impl Row {
     }
 
     fn write(&mut self, place: usize) {
-        let (number, count) = (self.chance.usize(..8), self.chance.u64(..));
+        let number = self.chance.usize(..8);
+        let count = self.chance.u64(..);
         let name = number as u64;
         let what = self.chance.usize(..4);
         let now = self.now;
@@ -177,7 +179,8 @@ impl Row {
     fn restart(&mut self) {
         let Member { replica, writer, .. } = &self.members[1];
         let rows: Vec<_> = replica.facts().map(|fact| codec::row(&fact)).collect();
-        let (versions, Writer { origin, stamp }) = (replica.versions(), *writer);
+        let versions = replica.versions();
+        let Writer { origin, stamp } = *writer;
         let facts = rows
             .iter()
             .map(|(key, value)| codec::fact(key, value).expect("a row"));
@@ -282,7 +285,8 @@ fn newer_programs_lose_nothing_through_an_older_one() {
 
 /// A message that gives these facts as the whole of their stream, some of them with a byte too many.
 fn spoilt(kind: Kind, facts: &[Fact], is_spoilt: impl Fn(usize) -> bool) -> Vec<u8> {
-    let (mut plain, mut packer) = (Packer::new(&[]), SignedPacker::new(&[]));
+    let mut plain = Packer::new(&[]);
+    let mut packer = SignedPacker::new(&[]);
     for fact in facts {
         plain.push(fact);
         packer.push(fact, None);

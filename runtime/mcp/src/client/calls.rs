@@ -66,10 +66,8 @@ pub(super) async fn call(
             }
             _ if result["isError"] == true => {
                 // The protocol does not say that a write which failed has changed nothing.
-                let (text, is_harmless) = (
-                    reporter.redact(&text_of(&result, context.needs_whole)),
-                    call.server.errors_have_no_effect,
-                );
+                let text = reporter.redact(&text_of(&result, context.needs_whole));
+                let is_harmless = call.server.errors_have_no_effect;
                 return if is_harmless || !locked.effect.writes() {
                     WriteOutcome::NoEffect(text)
                 } else {

@@ -167,10 +167,8 @@ impl ClientHandler for Handler {
     }
 
     async fn on_progress(&self, report: ProgressNotificationParam, _: NotificationContext<RoleClient>) {
-        let (server, text) = (
-            &self.reporter.server.name,
-            report.message.map(|text| self.reporter.redact(&text)),
-        );
+        let server = &self.reporter.server.name;
+        let text = report.message.map(|text| self.reporter.redact(&text));
         tracing::debug!(
             server,
             progress = report.progress,
@@ -318,7 +316,9 @@ impl Connection {
     /// Asks the server for its tools.
     pub(super) async fn list(&self) -> Result<BTreeMap<String, ListedTool>, WriteOutcome> {
         let failed = |what| WriteOutcome::NotSent(self.reporter.failure(what));
-        let (mut tools, mut cursor, mut bytes) = (BTreeMap::new(), None, 0);
+        let mut tools = BTreeMap::new();
+        let mut cursor = None;
+        let mut bytes = 0;
         for _ in 0..PAGES_MAX {
             let params = cursor.map(|cursor| PaginatedRequestParams::default().with_cursor(Some(cursor)));
             let page = tokio::time::timeout(self.silence_max, self.service.list_tools(params)).await;

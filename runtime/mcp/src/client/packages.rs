@@ -36,7 +36,9 @@ impl Package {
         if !PACKAGE_RUNNERS.contains(&runner) {
             return Ok(None);
         }
-        let (is_node, mut specs, mut is_named) = (runner == "npx", Vec::new(), false);
+        let is_node = runner == "npx";
+        let mut specs = Vec::new();
+        let mut is_named = false;
         let missing = || format!("has no package after `{runner}`");
         let first = loop {
             let word = words.next().ok_or_else(missing)?;

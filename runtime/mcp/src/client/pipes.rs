@@ -64,7 +64,7 @@ impl Pipes {
         let (outgoing, to_send) = mpsc::channel(UNSENT_MAX);
         let (received, incoming) = mpsc::channel(QUEUE_MAX);
         let mut pumps = JoinSet::new();
-        pumps.spawn(pump(process, (to_send, received), symptom, redact));
+        pumps.spawn(pump(process, to_send, received, symptom, redact));
         Self {
             outgoing,
             incoming,
@@ -99,10 +99,8 @@ impl Transport<RoleClient> for Pipes {
 /// Moves lines in both directions until either side ends.
 async fn pump(
     mut process: Box<dyn Process>,
-    (mut to_send, received): (
-        mpsc::Receiver<ClientJsonRpcMessage>,
-        mpsc::Sender<ServerJsonRpcMessage>,
-    ),
+    mut to_send: mpsc::Receiver<ClientJsonRpcMessage>,
+    received: mpsc::Sender<ServerJsonRpcMessage>,
     symptom: Symptom,
     redact: impl Fn(&str) -> String,
 ) {

@@ -142,7 +142,8 @@ fn the_configuration_precedes_the_newer_table_and_that_the_older() {
     let built_in = PriceTable::built_in();
     let (known, entry) = built_in.models.first_key_value().expect("a model");
     let model: ModelName = known.parse().expect("a name");
-    let (exact, all) = (known.as_str(), &*format!("{}/*", model.provider()));
+    let exact = known.as_str();
+    let all = &*format!("{}/*", model.provider());
     let imported = |date: &str| {
         let mut table = PriceTable::parse(FORMAT_1).expect("format 1");
         table.models.insert(known.clone(), table.models["p/m"].clone());
@@ -201,7 +202,8 @@ fn the_built_in_table_is_plausible() {
     for (name, entry) in &table.models {
         providers.push(name.parse::<ModelName>().expect("a name").provider().to_owned());
         let price = Price::from(entry.price);
-        let (short, long) = (price.rates, price.at(u64::MAX));
+        let short = price.rates;
+        let long = price.at(u64::MAX);
         if name.contains("embedding") {
             assert!(short.input > 0 && short.output == 0, "{name}");
             continue;

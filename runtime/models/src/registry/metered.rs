@@ -92,7 +92,8 @@ impl Provider for Metered {
         turns: Arc<dyn RequestTurns>,
     ) -> BoxFuture<'_, Result<ModelReply, ModelError>> {
         async move {
-            let (start, before) = (self.clock.mono(), turns.retry().elapsed);
+            let start = self.clock.mono();
+            let before = turns.retry().elapsed;
             let result = self.inner.complete(request, deltas, turns).await;
             self.record(&result, before + self.clock.mono().saturating_sub(start));
             result

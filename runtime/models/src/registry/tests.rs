@@ -125,7 +125,8 @@ fn another_configuration_spares_the_providers_that_it_leaves_alone() {
         providers: [("one".to_owned(), local(one)), ("other".to_owned(), local(other))].into(),
         ..ModelsConfig::default()
     };
-    let (short, long) = (Millis(1000), Millis(2000));
+    let short = Millis(1000);
+    let long = Millis(2000);
     let registry = registry(of(short, short), Arc::new(|_| None));
     let provider = |model: &str| registry.provider(&name(model)).expect("found");
     let before = [provider("one/m"), provider("other/m")];

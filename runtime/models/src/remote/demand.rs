@@ -54,7 +54,8 @@ impl Demand {
         wanted.push(self.own);
         wanted.sort_by(f64::total_cmp);
         let all = wanted.len() as f64;
-        let (mut left, mut nodes) = (per_minute, all);
+        let mut left = per_minute;
+        let mut nodes = all;
         for one in wanted {
             let even = left / nodes;
             if one >= even {

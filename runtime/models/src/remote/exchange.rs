@@ -145,9 +145,9 @@ impl Exchange {
         heard: HeaderSink<'_>,
     ) -> Result<(), Failure> {
         let mut key = self.credentials.current(&*self.clock).await?;
-        let mut outcome = self.stream((sent, &key), assembly, deltas, heard).await;
+        let mut outcome = self.stream(sent, &key, assembly, deltas, heard).await;
         if self.rotate(outcome.as_ref().err(), &mut key).await? {
-            outcome = self.stream((sent, &key), assembly, deltas, heard).await;
+            outcome = self.stream(sent, &key, assembly, deltas, heard).await;
         }
         outcome.map_err(|failure| self.redacted(failure, sent, &key))
     }
@@ -160,9 +160,9 @@ impl Exchange {
         let headers = &HeaderMap::new();
         let sent = Sent { url, headers, body };
         let mut key = self.credentials.current(&*self.clock).await?;
-        let mut outcome = self.collect((sent, &key)).await;
+        let mut outcome = self.collect(sent, &key).await;
         if self.rotate(outcome.as_ref().err(), &mut key).await? {
-            outcome = self.collect((sent, &key)).await;
+            outcome = self.collect(sent, &key).await;
         }
         outcome.map_err(|failure| self.redacted(failure, sent, &key))
     }
@@ -194,9 +194,9 @@ impl Exchange {
         Ok(rejected.headers != key.headers)
     }
 
-    async fn collect(&self, sent: (Sent<'_>, &Key)) -> Result<Vec<u8>, Failure> {
+    async fn collect(&self, sent: Sent<'_>, key: &Key) -> Result<Vec<u8>, Failure> {
         let ignore = |_: &HeaderMap| {};
-        let sending = self.send(sent, Words::Withheld, &ignore);
+        let sending = self.send(sent, key, Words::Withheld, &ignore);
         let mut response = within(self.first_byte, NO_FIRST_BYTE, sending).await?;
         let mut bytes = Vec::new();
         while let Some(more) = within(self.idle, SILENCE, self.chunk(&mut response)).await? {
@@ -208,7 +208,8 @@ impl Exchange {
 
     async fn stream(
         &self,
-        sent: (Sent<'_>, &Key),
+        sent: Sent<'_>,
+        key: &Key,
         assembly: &mut dyn Assembly,
         deltas: &DeltaSink,
         heard: HeaderSink<'_>,
@@ -216,7 +217,7 @@ impl Exchange {
         let opening = async {
             // The type that the answer is said to have decides nothing: servers send events as plain text or as HTML, and
             // say why there are none as JSON.
-            let mut response = self.send(sent, Words::Shown, heard).await?;
+            let mut response = self.send(sent, key, Words::Shown, heard).await?;
             let first = self.chunk(&mut response).await?;
             Ok((response, first))
         };
@@ -225,20 +226,22 @@ impl Exchange {
         } else {
             self.first_byte
         };
-        let begun = within(wait, NO_FIRST_BYTE, opening).await?;
-        let whole = self.take_whole(begun, assembly, deltas).await;
+        let (response, first) = within(wait, NO_FIRST_BYTE, opening).await?;
+        let whole = self.take_whole(response, first, assembly, deltas).await;
         whole.map_err(|failure| failure.within(assembly.progress()))
     }
 
     /// Feeds an answer to the assembly that has begun with these bytes.
     async fn take_whole(
         &self,
-        (mut response, mut next): (Response, Option<Vec<u8>>),
+        mut response: Response,
+        mut next: Option<Vec<u8>>,
         assembly: &mut dyn Assembly,
         deltas: &DeltaSink,
     ) -> Result<(), Failure> {
         let mut decoder = SseDecoder::new(assembly.is_whole());
-        let (mut events, mut received) = (Vec::new(), 0);
+        let mut events = Vec::new();
+        let mut received = 0;
         let mut on_text = |text: &str| deltas(ModelDelta::Text(text.to_owned()));
         while let Some(bytes) = next {
             received += bytes.len();
@@ -268,7 +271,8 @@ impl Exchange {
 
     async fn send(
         &self,
-        (sent, key): (Sent<'_>, &Key),
+        sent: Sent<'_>,
+        key: &Key,
         words: Words,
         heard: HeaderSink<'_>,
     ) -> Result<Response, Failure> {

@@ -205,7 +205,8 @@ impl Failure {
 
     /// The error that the caller sees.
     pub(crate) fn into_error(self, provider: &str, model: &str, attempts: u32) -> ModelError {
-        let (provider, detail) = (provider.to_owned(), self.detail);
+        let provider = provider.to_owned();
+        let detail = self.detail;
         match self.kind {
             FailureKind::Key => ModelError::KeyRefused { provider, detail },
             FailureKind::Account => ModelError::AccountRefused { provider, detail },

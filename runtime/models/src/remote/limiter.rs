@@ -235,7 +235,9 @@ impl Limiter {
 
     /// What keeps requests waiting.
     fn delay(&self) -> Option<ModelDelay> {
-        let (state, mono, now) = (self.lock(), self.clock.mono(), self.clock.now());
+        let state = self.lock();
+        let mono = self.clock.mono();
+        let now = self.clock.now();
         let millis = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
         let outage = state.breaker.outage().map(|outage| {
             let ago = millis(mono.saturating_sub(outage.since));
@@ -289,7 +291,8 @@ impl Limiter {
 
     /// What this node finds of the model.
     fn news(&self) -> Option<ProviderNews> {
-        let (state, now) = (self.lock(), self.clock.mono());
+        let state = self.lock();
+        let now = self.clock.mono();
         let wanted = state.sent.per_minute(now, self.held(&state));
         let closed_for = state.breaker.closed_for(now);
         self.account.news(wanted, state.pace.found(now), closed_for)

@@ -226,7 +226,8 @@ fn changes(
     for (part, names) in NAMES.into_iter().filter(|(part, _)| sent.optional.contains(part)) {
         let changes = match (part, &request.answer_schema) {
             (SCHEMA, Some(answer)) => {
-                let (key, form) = (digest(&answer.schema), dialect.schema_form(&answer.schema));
+                let key = digest(&answer.schema);
+                let form = dialect.schema_form(&answer.schema);
                 let has_plain_form = form == SchemaForm::Full && schema::has_patterns(&answer.schema);
                 let forms = has_plain_form
                     .then_some(SchemaForm::Plain)

@@ -31,7 +31,7 @@ pub(super) fn invalid(message: &str) -> ModelReply {
 }
 
 /// Returns why a provider may not be sent a request.
-pub(super) fn objection((name, config): (&str, &ProviderConfig), raw: &RawRequest) -> Option<String> {
+pub(super) fn objection(name: &str, config: &ProviderConfig, raw: &RawRequest) -> Option<String> {
     for feature in &raw.resolved.guarded {
         if NEVER_ALLOWED.contains(&feature.as_str()) {
             return Some(format!(
@@ -118,7 +118,7 @@ impl Target<'_> {
         let mut body = json!({ "model": request.model.name() });
         let mut optional = Vec::new();
         if api.generates() {
-            self.add_fields(&mut body, (request, &raw), (kind, limit), (&client.body, dialect));
+            self.add_fields(&mut body, request, &raw, kind, limit, &client.body, dialect);
             optional.extend(body.get("cache_control").map(|_| dialect::CACHE));
             optional.extend(
                 client
@@ -138,7 +138,7 @@ impl Target<'_> {
         let mut outgoing = Outgoing {
             optional,
             dropped,
-            ..self.addressed((kind, api), body, limit)
+            ..self.addressed(kind, api, body, limit)
         };
         if let Some(betas) = raw
             .betas
@@ -156,9 +156,12 @@ impl Target<'_> {
     fn add_fields(
         self,
         body: &mut Value,
-        (request, raw): (&ModelRequest, &RawRequest),
-        (kind, limit): (ProviderKind, u32),
-        (client, dialect): (&Object, &Dialect),
+        request: &ModelRequest,
+        raw: &RawRequest,
+        kind: ProviderKind,
+        limit: u32,
+        client: &Object,
+        dialect: &Dialect,
     ) {
         let api = api_of(kind);
         // A translation reads a stream, in which the arguments of tools arrive as the model wrote them.

@@ -37,7 +37,8 @@ struct Passing {
 impl<'a> Relay<'a> {
     /// Starts a try.
     pub(super) fn new(
-        (request, raw): (&'a ModelRequest, &'a RawRequest),
+        request: &'a ModelRequest,
+        raw: &'a RawRequest,
         outgoing: &Outgoing,
         deltas: &'a DeltaSink,
     ) -> Self {
@@ -108,7 +109,8 @@ fn with_receipt(json: &str, id: &str, raw: &RawRequest) -> String {
 
 impl Assembly for Relay<'_> {
     fn event(&mut self, sse: &SseEvent, on_text: &mut (dyn FnMut(&str) + Send)) -> Result<Progress, Failure> {
-        let (raw, deltas) = (self.raw, self.deltas);
+        let raw = self.raw;
+        let deltas = self.deltas;
         match &mut self.mode {
             Mode::Passing(passing) => {
                 let progress = self.inner.event(sse, on_text)?;
@@ -181,7 +183,7 @@ impl Assembly for Relay<'_> {
                 complete_calls(&mut answer, raw);
                 let output = Output {
                     stop_sequence: cut.map(|(_, sequence)| sequence.clone()),
-                    ..output_of(&answer, (request, raw), writer.written())
+                    ..output_of(&answer, request, raw, writer.written())
                 };
                 let response = output.response(raw);
                 if raw.delivery.streams {
@@ -221,7 +223,7 @@ fn complete_calls(answer: &mut Answer, raw: &RawRequest) {
 }
 
 /// `written` is the text that the client already has.
-fn output_of(answer: &Answer, (request, raw): (&ModelRequest, &RawRequest), written: &str) -> Output {
+fn output_of(answer: &Answer, request: &ModelRequest, raw: &RawRequest, written: &str) -> Output {
     let custom = upstream::custom_tools(raw);
     let calls = answer.calls.iter().map(|call| ToolUse {
         id: call.id.clone(),

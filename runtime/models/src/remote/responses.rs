@@ -208,7 +208,8 @@ impl Assembly for Stream {
         } = *self;
         let end = end.ok_or_else(|| parts.cut())?;
         let streamed = std::mem::take(&mut parts.content);
-        let (mut layout, mut has_thoughts) = (Vec::new(), false);
+        let mut layout = Vec::new();
+        let mut has_thoughts = false;
         let mut call_places = Vec::new();
         let has_final = items
             .iter()
@@ -243,7 +244,8 @@ impl Assembly for Stream {
             }
         }
         if parts.content.text.is_empty() {
-            (parts.content.text, parts.content.refused) = (streamed.text, streamed.refused);
+            parts.content.text = streamed.text;
+            parts.content.refused = streamed.refused;
         }
         let stop = match end {
             End::Own => parts.own_end(),

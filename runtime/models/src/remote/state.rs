@@ -114,7 +114,8 @@ pub(super) fn in_order<'a>(
     mut text: &'a str,
     calls: &'a [ToolCall],
 ) -> Vec<Slot<'a>> {
-    let (mut slots, mut calls) = (Vec::new(), calls.iter());
+    let mut slots = Vec::new();
+    let mut calls = calls.iter();
     for entry in layout.and_then(Value::as_array).into_iter().flatten() {
         match entry["type"].as_str().unwrap_or_default() {
             "text" => {

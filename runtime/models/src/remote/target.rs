@@ -107,17 +107,12 @@ impl Target<'_> {
         Outgoing {
             optional,
             dropped,
-            ..self.addressed((kind, api_of(kind)), body, wire.limit)
+            ..self.addressed(kind, api_of(kind), body, wire.limit)
         }
     }
 
     /// Returns a request with this body, at the address of its operation.
-    pub(super) fn addressed(
-        self,
-        (kind, api): (ProviderKind, ModelApi),
-        body: Value,
-        limit: u32,
-    ) -> Outgoing {
+    pub(super) fn addressed(self, kind: ProviderKind, api: ModelApi, body: Value, limit: u32) -> Outgoing {
         let own = self.facts.options.extras();
         let mut url = self
             .config

@@ -193,7 +193,8 @@ async fn ask_with(
     request: ModelRequest,
     mut turns: Turns,
 ) -> (Result<ModelReply, ModelError>, Heard) {
-    let (mut heard, request) = (Heard::default(), Arc::new(request));
+    let mut heard = Heard::default();
+    let request = Arc::new(request);
     loop {
         let reply = remote
             .complete(Arc::clone(&request), heard.sink(), Arc::new(turns))

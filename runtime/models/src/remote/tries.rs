@@ -76,7 +76,9 @@ impl<'a> Tries<'a> {
         facts: &'a ModelFacts,
         turns: &'a dyn RequestTurns,
     ) -> Self {
-        let (name, config, progress) = (remote.name.as_str(), &remote.config, turns.retry());
+        let name = remote.name.as_str();
+        let config = &remote.config;
+        let progress = turns.retry();
         let target = Target { name, config, facts };
         let known = remote
             .dialects
@@ -137,7 +139,8 @@ impl<'a> Tries<'a> {
                 }
                 Outcome::Expired(tally) => {
                     let error = self.too_late();
-                    let (text, next) = (error.to_string(), AfterFailure::Stop(self.give_up(error)));
+                    let text = error.to_string();
+                    let next = AfterFailure::Stop(self.give_up(error));
                     return Ok(self.paid_failure(text, (tally.unfinished(), outgoing.limit), next));
                 }
                 Outcome::Failed(failure, tally) => (failure, tally),
@@ -149,7 +152,8 @@ impl<'a> Tries<'a> {
             let Err(failure) = self.negotiation.adapt(failure, self.request, &outgoing) else {
                 continue;
             };
-            let (text, is_paid) = (failure.to_string(), failure.is_accepted);
+            let text = failure.to_string();
+            let is_paid = failure.is_accepted;
             let charge = self.charge(&failure, tally, outgoing.limit);
             if let Some(refusal) = self.refusal(&failure, &outgoing) {
                 let paid = if is_paid {
@@ -192,11 +196,13 @@ impl<'a> Tries<'a> {
             headers: &outgoing.headers,
             body: &body,
         };
-        let (provider, model, attempt) = (self.target.name, self.request.model.name(), self.progress.sent);
+        let provider = self.target.name;
+        let model = self.request.model.name();
+        let attempt = self.progress.sent;
         let span = tracing::info_span!("chat", %provider, %model, attempt);
         let raw = self.request.raw.as_deref();
         let mut assembly: Box<dyn Assembly> = match raw {
-            Some(raw) => Box::new(Relay::new((self.request, raw), outgoing, deltas)),
+            Some(raw) => Box::new(Relay::new(self.request, raw, outgoing, deltas)),
             None => outgoing.assembly(),
         };
         let began = self.remote.clock.mono();
@@ -258,7 +264,9 @@ impl<'a> Tries<'a> {
         outgoing: &Outgoing,
         deltas: &DeltaSink,
     ) -> AfterFailure {
-        let (provider, model, attempt) = (self.target.name, self.request.model.name(), self.progress.sent);
+        let provider = self.target.name;
+        let model = self.request.model.name();
+        let attempt = self.progress.sent;
         self.progress.paid += u32::from(failure.is_accepted);
         let wait = self.wait_after(&failure, outage);
         let Some(wait) =
@@ -348,7 +356,8 @@ impl<'a> Tries<'a> {
     }
 
     fn too_late(&self) -> ModelError {
-        let (timeout, attempts) = (self.target.config.timeout.duration(), self.progress.sent);
+        let timeout = self.target.config.timeout.duration();
+        let attempts = self.progress.sent;
         let last = || self.last.as_ref().map(|last| format!("last failure: {last}"));
         // Neither a try nor an outage: its limits left nothing for this request.
         let full = || (attempts == 0).then(|| "the provider's rate limit is too low".to_owned());
@@ -421,7 +430,8 @@ impl<'a> Tries<'a> {
     fn reply(&self, answer: Answer, outgoing: &Outgoing) -> ModelReply {
         self.remote.alike.answered();
         self.remote.limiters.ended(None);
-        let (request, model) = (self.request, &self.request.model);
+        let request = self.request;
+        let model = &self.request.model;
         let billed = self.bill((answer.tally, outgoing.limit), answer.is_silent());
         let dropped = outgoing
             .dropped

@@ -170,7 +170,9 @@ impl Tally {
         let price = price.unwrap_or_default();
         let mut rates = price.at(usage.tokens_in);
         if bound_in > 0 {
-            (rates, usage.cached_in, usage.cache_written) = (price.dearest(bound_in), 0, 0);
+            rates = price.dearest(bound_in);
+            usage.cached_in = 0;
+            usage.cache_written = 0;
         }
         // An hour in the cache costs twice the input price.
         let long = Rates {

@@ -38,7 +38,8 @@ async fn claims_wait_and_one_wins() {
 
 #[test]
 fn two_nodes_do_not_share_names() {
-    let (one, two) = (Names::default(), Names::default());
+    let one = Names::default();
+    let two = Names::default();
     let _held = one.register("lead", ()).expect("the name is free");
     assert!(two.register("lead", ()).is_ok());
 }

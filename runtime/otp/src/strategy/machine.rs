@@ -479,7 +479,8 @@ impl<P: Clone> Machine<P> {
             return;
         };
         stopping.timer = None;
-        let (incarnation, stage) = (stopping.incarnation, stopping.stage);
+        let incarnation = stopping.incarnation;
+        let stage = stopping.stage;
         match stage {
             Stage::Asked => {
                 stopping.stage = Stage::Killed;

@@ -313,7 +313,8 @@ impl Shell {
         let Some(spec) = self.machine.child_spec(slot) else {
             return;
         };
-        let (id, start_within) = (spec.id.clone(), spec.start_within);
+        let id = spec.id.clone();
+        let start_within = spec.start_within;
         let ctx = StartContext {
             supervisor: self.myself.clone(),
             incarnation,

@@ -106,7 +106,8 @@ impl World {
     }
 
     fn propose(&mut self, at: usize) -> Option<(u64, Account)> {
-        let (now, (version, mut account)) = (self.now(at), self.row.clone());
+        let now = self.now(at);
+        let (version, mut account) = self.row.clone();
         for holder in account.holders() {
             if self.nodes.iter().all(|node| node.chunk.node_id != holder) {
                 account.settle_departed(holder);

@@ -17,7 +17,8 @@ type Phase = (u64, u64, u64);
 
 /// The numbers of the levels at the ends of these phases.
 fn levels(rule: &DegradeRule, phases: &[Phase]) -> Vec<u8> {
-    let (mut regulator, mut now) = (Regulator::default(), Duration::ZERO);
+    let mut regulator = Regulator::default();
+    let mut now = Duration::ZERO;
     let mut found = Vec::new();
     for (seconds, waits, fail) in phases {
         let end = now + Duration::from_secs(*seconds);
@@ -92,7 +93,8 @@ fn tenant(index: usize) -> TenantId {
 /// One tenant that flooded a daemon had the work of all others go on with less.
 #[test]
 fn a_tenant_changes_no_level_but_its_own() {
-    let (mut regulators, mut now) = (Regulators::default(), Duration::ZERO);
+    let mut regulators = Regulators::default();
+    let mut now = Duration::ZERO;
     let failing = |failed| Calls { ended: 10, failed };
     let flood = BTreeMap::from([
         (tenant(0), (Duration::from_mins(9), failing(0))),

@@ -47,7 +47,8 @@ fn texts_and_hashes_are_what_they_always_were() {
 #[test]
 fn what_only_looks_like_a_key_is_refused() {
     let with_sum = |body: &str| format!("{body}_{}", checksum(body));
-    let (id, secret) = ("a".repeat(8), "b".repeat(27));
+    let id = "a".repeat(8);
+    let secret = "b".repeat(27);
     assert!(KeyText::read(&with_sum(&format!("anthill_user_{id}_{secret}"))).is_ok());
     for body in [
         String::new(),

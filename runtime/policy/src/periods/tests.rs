@@ -53,12 +53,13 @@ fn the_dimension_counts_of_which_least_is_left() {
 #[test]
 fn a_call_fits_or_it_is_said_how_long_it_does_not() {
     let now = Timestamp(30 * HOUR + 5 * MINUTE);
-    let (next_hour, next_day) = (Timestamp(31 * HOUR), Timestamp(48 * HOUR));
+    let next_hour = Timestamp(31 * HOUR);
+    let next_day = Timestamp(48 * HOUR);
     let check = |[spent, reserved, worst]: [u64; 3], expected: Option<(Cause, Timestamp)>| {
         let mut spending = Spending::default();
-        spending.settle((Amount::ZERO, usd(spent)), now);
+        spending.settle(Amount::ZERO, usd(spent), now);
         spending.reserve(usd(reserved));
-        let found = spending.shortage((&budget(), now), usd(worst));
+        let found = spending.shortage(&budget(), now, usd(worst));
         let found = found.map(|shortage| (shortage.cause, shortage.until));
         assert_eq!(
             found, expected,
@@ -106,7 +107,7 @@ proptest! {
         for act in acts {
             match act {
                 Act::Begin(worst) => {
-                    if spending.shortage((&budget(), now), usd(worst)).is_none() {
+                    if spending.shortage(&budget(), now, usd(worst)).is_none() {
                         spending.reserve(usd(worst));
                         calls.push(worst);
                     }
@@ -115,7 +116,7 @@ proptest! {
                 Act::End(part) => {
                     let worst = calls.remove(0);
                     let cost = worst * part / 100;
-                    spending.settle((usd(worst), usd(cost)), now);
+                    spending.settle(usd(worst), usd(cost), now);
                     ended.push((now, cost));
                 }
                 Act::Pass(minutes) => now.0 += minutes * MINUTE,

@@ -62,7 +62,8 @@ fn canary(
             ..RolloutRequest::default()
         },
     );
-    let (mut running, mut number) = (Vec::new(), 0);
+    let mut running = Vec::new();
+    let mut number = 0;
     while course.rollout.is_active() && !is_over(&course.rollout) {
         while running.len() < 30 {
             number += 1;
@@ -183,20 +184,19 @@ fn each_other_trigger_names_itself() {
 
 #[test]
 fn stages_advance_by_themselves_except_the_shadow_and_a_job_counts_once() {
-    let (first, other): (TenantId, _) = ("first".parse().expect("a name"), TenantId::default());
+    let first: TenantId = "first".parse().expect("a name");
+    let other = TenantId::default();
     let request = RolloutRequest {
         shadow_percent: Some(100),
         tenants: [first.clone()].into(),
         jobs: 2,
         ..RolloutRequest::default()
     };
-    let (mut course, job) = (
-        course(1, &request),
-        Tally {
-            jobs: 1,
-            ..Tally::default()
-        },
-    );
+    let mut course = course(1, &request);
+    let job = Tally {
+        jobs: 1,
+        ..Tally::default()
+    };
     let id = |number| JobId::new(number, 0);
     assert!(course.shadows(id(0)));
     assert_eq!(course.assign(id(0), &first), (false, None));

@@ -54,7 +54,8 @@ fn evenness(places: usize, loads: &[Load], between: (u64, u64)) -> f64 {
         tenants: loads.iter().enumerate().map(weighed).collect(),
         ..QueueLimits::default()
     });
-    let (start, end) = (seconds(between.0), seconds(between.1));
+    let start = seconds(between.0);
+    let end = seconds(between.1);
     let mut had = vec![Duration::ZERO; loads.len()];
     let mut events = BTreeMap::new();
     for (index, load) in loads.iter().enumerate() {
@@ -104,7 +105,8 @@ fn tenants_share_places_by_their_weights() {
         claims,
         takes,
     };
-    let (loud, quiet) = (tenant(1, 20_000, 1), tenant(1, 200, 1));
+    let loud = tenant(1, 20_000, 1);
+    let quiet = tenant(1, 200, 1);
     check(4, &[loud, quiet], (0, 90));
     check(1, &[loud, quiet], (0, 300));
     check(1, &[tenant(1, 2_000, 1), tenant(3, 2_000, 1)], (0, 1_000));
@@ -313,7 +315,8 @@ fn a_tenant_that_holds_every_place_keeps_no_other_from_its_first() {
         spare: 1,
         ..QueueLimits::default()
     });
-    let (now, of) = (seconds(0), |tenant| claim(tenant, &[], 3));
+    let now = seconds(0);
+    let of = |tenant| claim(tenant, &[], 3);
     let may_begin = [0, 0, 0, 1, 1, 2].map(|tenant| {
         let has_begun = queue.begin(&of(tenant), now);
         if !has_begun {

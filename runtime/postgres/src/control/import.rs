@@ -62,7 +62,8 @@ impl PgControl {
     async fn import_rows(&self, source: &ControlDb, space: ControlSpace) -> Result<u64, StoreError> {
         let sql = "DELETE FROM anthill.control WHERE space = $1";
         self.db.execute(sql, &[&space.as_str()]).await?;
-        let (mut count, mut after) = (0, String::new());
+        let mut count = 0;
+        let mut after = String::new();
         loop {
             let rows = source.list(space, after.clone(), PAGE_ROWS as usize).await?;
             let Some(last) = rows.last() else { return Ok(count) };
@@ -75,10 +76,11 @@ impl PgControl {
             self.db
                 .execute(sql, &[&space.as_str(), &names, &versions, &values, &hashes])
                 .await?;
-            if self.list(space, after, PAGE_ROWS as usize).await? != rows {
+            if self.list(space, after.clone(), PAGE_ROWS as usize).await? != rows {
                 return Err(differs(space.as_str()));
             }
-            (count, after) = (count + rows.len() as u64, last.name.clone());
+            count += rows.len() as u64;
+            after.clone_from(&last.name);
         }
     }
 }

@@ -54,7 +54,8 @@ impl PgControl {
                 seal: row.get(4),
             })
         });
-        let (revision, sealed) = (first.get(0), sealed.collect::<Vec<_>>());
+        let revision = first.get(0);
+        let sealed = sealed.collect::<Vec<_>>();
         // The root is stored with the first write.
         let is_new = revision == 0 && sealed.is_empty();
         Ok(Snapshot {
@@ -120,7 +121,8 @@ impl PgControl {
     pub(super) async fn verify(&self) -> Result<TrailReport, StoreError> {
         loop {
             let log = self.snapshot(None).await?;
-            let (mut walk, mut after) = (log.ends.walk(), i64::MIN);
+            let mut walk = log.ends.walk();
+            let mut after = i64::MIN;
             loop {
                 let page = self.oldest(None, after, log.highest).await?;
                 let Some(last) = page.last() else { break };

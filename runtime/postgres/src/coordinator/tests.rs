@@ -126,7 +126,8 @@ async fn versions_rise_over_all_spaces(database: &Database) {
             .await
             .expect("a change");
     }
-    let (node_id, renewal) = (OTHER, None);
+    let node_id = OTHER;
+    let renewal = None;
     let polled = PgCoordinator::new(database).poll(Poll { node_id, renewal }).await;
     let versions = polled.expect("it polls").versions.into_iter();
     let versions: Vec<_> = versions
@@ -136,7 +137,8 @@ async fn versions_rise_over_all_spaces(database: &Database) {
 }
 
 async fn a_rejected_submission_leaves_no_row(database: &Database) {
-    let (coordinator, job_id) = (PgCoordinator::new(database), JobId::from_bytes([4; 16]));
+    let coordinator = PgCoordinator::new(database);
+    let job_id = JobId::from_bytes([4; 16]);
     let acquiring = coordinator.acquire(Acquisition {
         job_id,
         ..acquisition(OTHER)
@@ -160,7 +162,8 @@ async fn a_renewal_gives_up_behind_a_stuck_commit(database: &Database) {
         .script("BEGIN; SELECT FROM anthill.nodes FOR UPDATE")
         .await
         .expect("it locks");
-    let (node_id, renewal) = (OTHER, Some(Renewal { applied: 0, jobs: 0 }));
+    let node_id = OTHER;
+    let renewal = Some(Renewal { applied: 0, jobs: 0 });
     let polled = PgCoordinator::new(database).poll(Poll { node_id, renewal }).await;
     assert!(
         matches!(&polled, Err(StoreError::Unavailable { detail }) if detail.contains("55P03")),

@@ -30,7 +30,8 @@ async fn the_server_is_verified_as_the_url_asks() {
     assert!(matches!(plain, Err(StoreError::Unusable { .. })), "{plain:?}");
 
     let data = server.psql(&url, "SHOW data_directory");
-    let (data, authority) = (Path::new(data.trim()), Authority::generate());
+    let data = Path::new(data.trim());
+    let authority = Authority::generate();
     let issued = authority.issue(Timestamp(4_000_000_000_000));
     let owner = fs::metadata(data).expect("it exists").uid();
     for (name, text) in [

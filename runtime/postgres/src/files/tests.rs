@@ -68,7 +68,8 @@ async fn files_are_stored_in_the_database_and_cached_on_nodes() {
     damage_is_reported_and_repaired_by_sending_again(&bed).await;
     an_import_is_repeatable_and_verified(&bed).await;
     a_patient_fetch_waits_for_the_end_of_an_outage(&bed).await;
-    let (postgres, url) = (Arc::clone(&bed.postgres), bed.url.clone());
+    let postgres = Arc::clone(&bed.postgres);
+    let url = bed.url.clone();
     let subject = Subject {
         stores: ["one", "other"].map(|name| Arc::new(bed.node(name)) as _),
         age: Box::new(move |key| {
@@ -105,7 +106,8 @@ async fn trimming_deletes_drafts_and_copies_of_removed_items(bed: &Bed) {
 }
 
 async fn damage_is_reported_and_repaired_by_sending_again(bed: &Bed) {
-    let (writer, reader) = (bed.node("writer"), bed.node("reader"));
+    let writer = bed.node("writer");
+    let reader = bed.node("reader");
     let other = "(SELECT body FROM anthill.file_parts JOIN anthill.files ON id = file WHERE bytes = 1)";
     for (content, damage) in [
         (b"hash", format!("UPDATE anthill.file_parts SET body = {other}")),

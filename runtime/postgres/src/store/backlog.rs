@@ -35,7 +35,8 @@ impl Backlog {
     /// Adds durable frames that follow the hash `prev`.
     pub(super) fn add(&self, job_id: JobId, prev: Digest, frames: Vec<Appended>) {
         let pending = &mut *self.lock();
-        let (runs, bytes) = (pending.frames.entry(job_id).or_default(), weight(&frames));
+        let runs = pending.frames.entry(job_id).or_default();
+        let bytes = weight(&frames);
         if pending.bytes + bytes <= BACKLOG_BYTES_MAX {
             pending.bytes += bytes;
             runs.push((prev, frames));

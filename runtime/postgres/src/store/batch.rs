@@ -101,7 +101,8 @@ impl<'a> Columns<'a> {
             epoch,
             at,
         } = &frame.header;
-        let (id, numbers) = (key(job_id), [*seq, *epoch, at.0, frame.size() as u64]);
+        let id = key(job_id);
+        let numbers = [*seq, *epoch, at.0, frame.size() as u64];
         self.ids.push(id);
         for (column, number) in self.numbers.iter_mut().zip(numbers) {
             column.push(bigint(number));
@@ -174,7 +175,9 @@ pub(super) async fn is_stored(db: &Database, job_id: JobId, head: JournalHead) -
 
 async fn send(db: &Database, author: i64, runs: &BTreeMap<JobId, Run>) -> Result<Vec<JobId>, StoreError> {
     let ids: Vec<_> = runs.keys().map(key).collect();
-    let (mut fences, mut afters, mut prevs) = (Vec::new(), Vec::new(), Vec::new());
+    let mut fences = Vec::new();
+    let mut afters = Vec::new();
+    let mut prevs = Vec::new();
     let mut columns = Columns::default();
     for Run { before, frames, .. } in runs.values() {
         fences.push(bigint(before.epoch));
@@ -211,7 +214,8 @@ async fn send(db: &Database, author: i64, runs: &BTreeMap<JobId, Run>) -> Result
             )
         })
         .collect();
-    let ([seqs, epochs, ats, sizes], memos) = (&columns.numbers, &columns.memos);
+    let [seqs, epochs, ats, sizes] = &columns.numbers;
+    let memos = &columns.memos;
     let sql = "SELECT anthill.store_links(
                    anthill.append($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21),
                    $22, $23, $24, $25, $26)";

@@ -33,7 +33,8 @@ pub(super) async fn read(
     while frames.len() < frames_max {
         let wanted = PAGE.min(frames_max - frames.len());
         let rows = rows(db, job_id, from.max(1) + frames.len() as u64, wanted).await?;
-        let (before, next) = (frames.len(), from.max(1) + frames.len() as u64);
+        let before = frames.len();
+        let next = from.max(1) + frames.len() as u64;
         decode(job_id, next, &rows, &OPEN, &mut frames).map_err(|error| error.of(job_id))?;
         if frames.len() - before < wanted {
             break;

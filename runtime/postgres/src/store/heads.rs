@@ -111,7 +111,8 @@ fn check_kept(job_id: JobId, known: Option<JournalHead>, found: JournalHead) -> 
     if found.last_seq > known.last_seq || found.head == known.head {
         return Ok(());
     }
-    let (acknowledged, stored) = (known.last_seq, found.last_seq);
+    let acknowledged = known.last_seq;
+    let stored = found.last_seq;
     error!(%job_id, acknowledged, stored, "the database has lost acknowledged frames");
     let detail = format!(
         "the database acknowledged frame {acknowledged} of job {job_id} but has lost it, as after a restore or the \

@@ -74,7 +74,8 @@ impl Projector {
 
     pub(super) async fn run(mut self, mut requests: mpsc::Receiver<Request>) {
         let backlog = Arc::clone(&self.backlog);
-        let (mut lingering, mut waiting) = (Box::pin(backlog.linger()), Vec::new());
+        let mut lingering = Box::pin(backlog.linger());
+        let mut waiting = Vec::new();
         loop {
             let jobs: BTreeSet<JobId> = tokio::select! {
                 count = requests.recv_many(&mut waiting, usize::MAX) => match count {
@@ -105,7 +106,8 @@ impl Projector {
 
     /// Projects at least the frames that these jobs have now.
     async fn project(&mut self, mut jobs: Vec<JobId>) -> Result<Failures, StoreError> {
-        let (mut failures, mut refolded) = (Failures::new(), BTreeSet::new());
+        let mut failures = Failures::new();
+        let mut refolded = BTreeSet::new();
         while !jobs.is_empty() {
             let chunk = jobs.split_off(jobs.len().saturating_sub(JOBS_MAX));
             let outcome = self.project_some(&chunk, &mut failures).await;
@@ -131,14 +133,18 @@ impl Projector {
         jobs: &[JobId],
         failures: &mut Failures,
     ) -> Result<(Vec<JobId>, Vec<JobId>), StoreError> {
-        let (steps, db, now) = (self.plan(jobs).await?, &self.db, self.clock.mono());
+        let steps = self.plan(jobs).await?;
+        let db = &self.db;
+        let now = self.clock.mono();
         let advance = |mut step: Step| async move { (step.advance(db).await, step) };
         let advanced: Vec<_> = stream::iter(steps)
             .map(advance)
             .buffer_unordered(READS_MAX)
             .collect()
             .await;
-        let (mut changes, mut unfinished, mut misfits) = (Changes::default(), Vec::new(), Vec::new());
+        let mut changes = Changes::default();
+        let mut unfinished = Vec::new();
+        let mut misfits = Vec::new();
         for (
             outcome,
             Step {
@@ -188,7 +194,8 @@ impl Projector {
             .query("SELECT * FROM anthill.cursors($1)", &[&ids])
             .await?
         {
-            let (job_id, cursor) = (job_id(&row, 0)?, number(&row, 1));
+            let job_id = job_id(&row, 0)?;
+            let cursor = number(&row, 1);
             let cached = self
                 .folds
                 .remove(&job_id)
@@ -260,12 +267,14 @@ impl Step {
     async fn read(&mut self, db: &Database, until: u64) -> Result<(), StoreError> {
         while self.fold.seq() < until {
             // The page starts with the last folded frame, which shows whether the fold belongs to this journal.
-            let (seq, head) = (self.fold.seq(), self.fold.head());
+            let seq = self.fold.seq();
+            let head = self.fold.head();
             let count =
                 usize::try_from(until - seq.max(1) + 1).map_or(frames::PAGE, |count| count.min(frames::PAGE));
             let mut page = frames::read(db, self.job_id, seq, count).await?.into_iter();
             if seq > 0 && page.next().is_none_or(|frame| frame.hash != head) {
-                (self.fold, self.delta) = (JobFold::new(self.job_id), Delta::default());
+                self.fold = JobFold::new(self.job_id);
+                self.delta = Delta::default();
             } else if page.len() == 0 {
                 // The job was removed.
                 break;

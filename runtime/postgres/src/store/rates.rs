@@ -66,7 +66,8 @@ async fn appends_against_a_plain_insert() {
             let rate = |from, to: std::time::Duration| {
                 (jobs * FRAMES) as f64 / to.saturating_sub(from).as_secs_f64()
             };
-            let (plain, appends) = (rate(began, inserted), rate(inserted, clock.mono()));
+            let plain = rate(began, inserted);
+            let appends = rate(inserted, clock.mono());
             slices.push([
                 appends,
                 plain,
@@ -86,7 +87,8 @@ async fn appends_against_a_plain_insert() {
 /// Inserts one row for each job in one statement.
 async fn insert(db: &Database, jobs: &[JobId], seq: u64, body: &[u8]) {
     let ids: Vec<_> = jobs.iter().map(key).collect();
-    let (hashes, bodies) = (vec![&body[..32]; jobs.len()], vec![body; jobs.len()]);
+    let hashes = vec![&body[..32]; jobs.len()];
+    let bodies = vec![body; jobs.len()];
     let sql = "INSERT INTO plain SELECT $1, * FROM unnest($2, $3, $4)";
     db.execute(sql, &[&bigint(seq), &ids, &hashes, &bodies])
         .await

@@ -53,23 +53,19 @@ impl Changes {
             column.push(value);
         }
         if delta.has_new_plan {
-            self.push(("plan", 0, 0), None, json(&fold.plan()));
+            self.push("plan", 0, 0, None, json(&fold.plan()));
         }
         for position in &delta.tasks {
-            self.push(("task", *position as u64, 0), None, json(&fold.task(*position)));
+            self.push("task", *position as u64, 0, None, json(&fold.task(*position)));
         }
         for (position, step) in &delta.steps {
-            self.push(("step", *position, 0), None, json(step));
+            self.push("step", *position, 0, None, json(step));
         }
         for (position, artifact) in &delta.artifacts {
-            self.push(("artifact", *position, 0), None, json(artifact));
+            self.push("artifact", *position, 0, None, json(artifact));
         }
         for entry in &delta.reviews {
-            self.push(
-                ("review", entry.artifact, entry.number),
-                None,
-                json(&entry.review),
-            );
+            self.push("review", entry.artifact, entry.number, None, json(&entry.review));
         }
         self.add_indexed(fold, delta);
         self.row_ids.resize(self.contents.len(), job_id);
@@ -86,7 +82,7 @@ impl Changes {
                 call.call_id,
                 approval_id,
             );
-            self.push(("call", call.position, 0), Some(json(&keys)), json(&call));
+            self.push("call", call.position, 0, Some(json(&keys)), json(&call));
         }
         let latest: BTreeMap<_, _> = delta
             .memos
@@ -104,19 +100,21 @@ impl Changes {
         ) in latest
         {
             let content = json(&(memo.job_id, task_id, memo.output, memo.cost, memo.score));
-            self.push(("memo", at.0, 0), Some(json(&(task_id, tenant, key))), content);
+            self.push("memo", at.0, 0, Some(json(&(task_id, tenant, key))), content);
         }
         if let Some(tenant) = fold.tenant() {
             for hour in &delta.hours {
                 let costs = costs_array(fold.costs(hour..=hour));
-                self.push(("spending", hour.0, 0), Some(json(&[tenant])), costs);
+                self.push("spending", hour.0, 0, Some(json(&[tenant])), costs);
             }
         }
     }
 
     fn push(
         &mut self,
-        (kind, position, number): (&'static str, u64, u64),
+        kind: &'static str,
+        position: u64,
+        number: u64,
         keys: Option<String>,
         content: String,
     ) {
@@ -132,7 +130,8 @@ impl Changes {
             return Ok(Vec::new());
         }
         let [ids, row_ids] = [&self.ids, &self.row_ids].map(|ids| ids.iter().map(key).collect::<Vec<_>>());
-        let ([tenants, statuses, reasons, summaries], cursors) = (&self.summaries, &self.cursors);
+        let [tenants, statuses, reasons, summaries] = &self.summaries;
+        let cursors = &self.cursors;
         let sql = "SELECT anthill.project($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)";
         #[rustfmt::skip]
         let rows = db.query(sql, &[

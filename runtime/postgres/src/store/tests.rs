@@ -106,7 +106,8 @@ async fn conforms(url: &str) {
         .collect();
     conformance::run(|| {
         tokio::task::block_in_place(|| futures::executor::block_on(run(&db, &deletes.join(";"))));
-        let (db, store) = (db.clone(), open(&db, "one").1);
+        let store = open(&db, "one").1;
+        let db = db.clone();
         Subject {
             store,
             reopen: Box::new(move |_| open(&db, "one").1),
@@ -167,11 +168,10 @@ async fn nodes_share_one_database() {
 }
 
 async fn a_takeover_and_an_append_are_serialized(db: &Database) {
-    let ((_, one), (_, two)) = (open(db, "one"), open(db, "two"));
-    let (old, mut other) = (
-        submit(&one, 1).await,
-        db.connection().await.expect("a connection"),
-    );
+    let (_, one) = open(db, "one");
+    let (_, two) = open(db, "two");
+    let old = submit(&one, 1).await;
+    let mut other = db.connection().await.expect("a connection");
     let job_id = old.job_id;
 
     // An append waits for an open takeover, and is refused.
@@ -216,9 +216,11 @@ async fn a_takeover_and_an_append_are_serialized(db: &Database) {
 }
 
 async fn a_lease_respects_owners_and_departures(db: &Database) {
-    let (store, job_id) = (open(db, "one").1, JobId::new(1, 2));
+    let store = open(db, "one").1;
+    let job_id = JobId::new(1, 2);
     let [owner, stranger] = [1, 2].map(|byte| NodeId::from_bytes([byte; 16]));
-    let (node, job) = (literal(owner.as_bytes()), literal(job_id.as_bytes()));
+    let node = literal(owner.as_bytes());
+    let job = literal(job_id.as_bytes());
     run(
         db,
         &format!(
@@ -251,13 +253,15 @@ async fn a_lease_respects_owners_and_departures(db: &Database) {
 }
 
 async fn a_dead_nodes_frames_are_read_elsewhere(db: &Database) {
-    let (two, tenant) = (open(db, "two").0, samples::spec("default").tenant);
+    let two = open(db, "two").0;
+    let tenant = samples::spec("default").tenant;
     two.follow(Timestamp(0)).await.expect("a read");
     let mut job_id = JobId::new(1, 3);
     // Each read is the first to meet the frames of its own job.
     for read in 0..6 {
         let mut lead = submit(&open(db, "one").1, 30 + read).await;
-        let (output, (events, blobs)) = (samples::body(&format!("output {read}")), paid(samples::reader(0)));
+        let output = samples::body(&format!("output {read}"));
+        let (events, blobs) = paid(samples::reader(0));
         lead.append(events, blobs).await;
         let call = Box::new(samples::call(samples::reader(0), 0));
         lead.append(
@@ -310,7 +314,8 @@ async fn a_dead_nodes_frames_are_read_elsewhere(db: &Database) {
 }
 
 async fn a_stale_projection_changes_nothing(db: &Database) {
-    let ((_, one), (_, two)) = (open(db, "one"), open(db, "two"));
+    let (_, one) = open(db, "one");
+    let (_, two) = open(db, "two");
     let mut lead = submit(&one, 4).await;
     let job_id = lead.job_id;
     for index in 0..20 {
@@ -327,7 +332,9 @@ async fn a_stale_projection_changes_nothing(db: &Database) {
     )
     .await;
     let before = (one.job(job_id).await, one.tasks(job_id).await);
-    let (mut fold, mut delta, mut stale) = (JobFold::new(job_id), Delta::default(), rows::Changes::default());
+    let mut fold = JobFold::new(job_id);
+    let mut delta = Delta::default();
+    let mut stale = rows::Changes::default();
     for frame in one.frames(job_id, 1, 3).await.expect("a read") {
         fold.apply(frame, &mut delta);
     }
@@ -337,17 +344,16 @@ async fn a_stale_projection_changes_nothing(db: &Database) {
 }
 
 async fn a_sweep_keeps_the_blob_of_an_append_in_flight(db: &Database) {
-    let ((_, one), (_, two)) = (open(db, "one"), open(db, "two"));
+    let (_, one) = open(db, "one");
+    let (_, two) = open(db, "two");
     two.sweep().await.expect("a sweep");
     let [shared, own] = ["in flight", "gone"].map(samples::body);
     let mut old = submit(&one, 5).await;
     old.append(succeeded(&shared, None), vec![shared.clone(), own.clone()])
         .await;
     two.remove(old.job_id, 2).await.expect("a removal");
-    let (mut new, mut other) = (
-        submit(&one, 6).await,
-        db.connection().await.expect("a connection"),
-    );
+    let mut new = submit(&one, 6).await;
+    let mut other = db.connection().await.expect("a connection");
     other.begin().await.expect("a transaction");
     other
         .script("LOCK anthill.frames IN SHARE MODE")
@@ -415,7 +421,8 @@ async fn a_read_repeats_a_projection_that_a_crash_undid() {
 
 async fn lost_frames_fail_their_job_alone(db: &Database) {
     let store = open(db, "one").1;
-    let (mut lead, mut other) = (submit(&store, 7).await, submit(&store, 8).await);
+    let mut lead = submit(&store, 7).await;
+    let mut other = submit(&store, 8).await;
     lead.append(started(0), Vec::new()).await;
     run(
         db,
@@ -457,7 +464,8 @@ async fn damage_is_reported_and_hides_no_other_job(db: &Database) {
     ];
     let store = open(db, "one").1;
     for (number, (change, seq)) in (90..).zip(changes) {
-        let (mut lead, output) = (submit(&store, number).await, samples::body(change));
+        let mut lead = submit(&store, number).await;
+        let output = samples::body(change);
         lead.append(started(0), Vec::new()).await;
         lead.append(succeeded(&output, None), vec![output]).await;
         store.job(lead.job_id).await.expect("a read");
@@ -473,7 +481,8 @@ async fn damage_is_reported_and_hides_no_other_job(db: &Database) {
             "{change}"
         );
     }
-    let (mut lead, reader) = (Lead::take(&store, JobId::new(1, 90)).await, open(db, "two").1);
+    let mut lead = Lead::take(&store, JobId::new(1, 90)).await;
+    let reader = open(db, "two").1;
     lead.append(started(1), Vec::new()).await;
     assert!(matches!(
         reader.job(lead.job_id).await,
@@ -492,14 +501,12 @@ async fn appends_outlast_unknown_commits_and_a_crash() {
     };
     let proxy = TcpProxy::start([server.address()]);
     let direct = connect(&server.url()).await;
-    let (store, witness) = (
-        open(
-            &connect(&with_hosts(&server.url(), &[proxy.address()])).await,
-            "one",
-        )
-        .1,
-        open(&direct, "two").1,
-    );
+    let store = open(
+        &connect(&with_hosts(&server.url(), &[proxy.address()])).await,
+        "one",
+    )
+    .1;
+    let witness = open(&direct, "two").1;
     let lead = submit(&store, 1).await;
 
     // The commit succeeds unseen. The second time, the job is also taken over before the frame is sent again.
@@ -516,10 +523,8 @@ async fn appends_outlast_unknown_commits_and_a_crash() {
     }
 
     // The server dies within an append, with more frames queued.
-    let (lead, mut other) = (
-        Lead::take(&store, lead.job_id).await,
-        direct.connection().await.expect("a connection"),
-    );
+    let lead = Lead::take(&store, lead.job_id).await;
+    let mut other = direct.connection().await.expect("a connection");
     other.begin().await.expect("a transaction");
     other
         .script("LOCK anthill.frames IN SHARE MODE")
@@ -549,16 +554,12 @@ async fn appends_outlast_unknown_commits_and_a_crash() {
 #[tokio::test]
 async fn an_import_copies_exact_frames_and_resumes() {
     let Some(server) = Postgres::start() else { return };
-    let (folder, clock) = (
-        tempfile::tempdir().expect("a folder"),
-        Arc::new(SystemClock::new()),
-    );
+    let folder = tempfile::tempdir().expect("a folder");
+    let clock = Arc::new(SystemClock::new());
     let source =
         Arc::new(SqliteStore::open(folder.path(), clock.clone(), StoreOptions::default()).expect("a store"));
-    let (old, (target, new)) = (
-        source.clone() as Arc<dyn Store>,
-        open(&connect(&server.url()).await, "one"),
-    );
+    let old = source.clone() as Arc<dyn Store>;
+    let (target, new) = open(&connect(&server.url()).await, "one");
     let job_id = submit(&old, 1).await.job_id;
     assert_eq!(
         target.import(&source, job_id).await.map(|head| head.last_seq),

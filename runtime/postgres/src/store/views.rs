@@ -189,10 +189,8 @@ impl ReadModels for PgStore {
                            AND (NOT $6 OR substr(job_id, 7, 4) <> 'call')
                        ORDER BY job_id DESC LIMIT $4";
             let tenant = filter.tenant.as_ref().map(TenantId::as_str);
-            let (status, before) = (
-                filter.state.map(JobStatus::as_str),
-                filter.before.as_ref().map(key),
-            );
+            let status = filter.state.map(JobStatus::as_str);
+            let before = filter.before.as_ref().map(key);
             self.read(
                 Scope::Tenant,
                 sql,
@@ -240,7 +238,8 @@ impl ReadModels for PgStore {
                        FROM anthill.details a
                        WHERE a.job_id = $1 AND a.kind = 'artifact' AND a.position >= $2 AND a.position < $3
                        ORDER BY a.position";
-            let (start, end) = (bigint(positions.start), bigint(positions.end));
+            let start = bigint(positions.start);
+            let end = bigint(positions.end);
             let rows = self.read(Scope::Job, sql, &[&key(&job_id), &start, &end]).await?;
             Ok(rows
                 .into_iter()
@@ -260,10 +259,8 @@ impl ReadModels for PgStore {
                            AND ($5 IS NULL OR starts_with(call_id, $5) OR starts_with(approval_id, $5))
                            AND ($6 IS NULL OR (job_id, position) > ($6, $7))
                        ORDER BY job_id, position LIMIT $8";
-            let (tenant, job) = (
-                filter.tenant.as_ref().map(TenantId::as_str),
-                filter.job_id.as_ref().map(key),
-            );
+            let tenant = filter.tenant.as_ref().map(TenantId::as_str);
+            let job = filter.job_id.as_ref().map(key);
             let (scope, subject): (_, &dyn Parameter) = match job {
                 Some(_) => (Scope::Job, &job),
                 None => (Scope::Tenant, &tenant),
@@ -272,11 +269,9 @@ impl ReadModels for PgStore {
                 .after
                 .as_ref()
                 .map(|after| (key(&after.job_id), bigint(after.position)));
-            let (state, after, limit) = (
-                filter.state.map(CallState::as_str),
-                after.unzip(),
-                bigint(calls_max(&filter)),
-            );
+            let state = filter.state.map(CallState::as_str);
+            let after = after.unzip();
+            let limit = bigint(calls_max(&filter));
             self.read(
                 scope,
                 sql,

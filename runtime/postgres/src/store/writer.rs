@@ -234,7 +234,9 @@ impl Writer {
             growth,
             backlog,
         } = &*self.written;
-        let (mut count, mut frame_bytes, mut blob_bytes) = (0, 0, 0);
+        let mut count = 0;
+        let mut frame_bytes = 0;
+        let mut blob_bytes = 0;
         for (job_id, run) in runs {
             heads.note(job_id, run.after);
             let mut appended = Vec::new();
@@ -249,7 +251,8 @@ impl Writer {
                 hash,
             ) in run.frames
             {
-                (count, frame_bytes) = (count + 1, frame_bytes + body.len());
+                count += 1;
+                frame_bytes += body.len();
                 blob_bytes += blobs.iter().map(|packed| packed.body().len()).sum::<usize>();
                 recent.keep(blobs.into_iter().map(|packed| packed.blob).collect());
                 appended.push(Appended {

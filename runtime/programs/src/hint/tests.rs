@@ -65,7 +65,8 @@ fn a_symptom_names_its_setting() {
 
 #[test]
 fn other_failures_get_no_advice() {
-    let (off, open) = (Network::default(), Network::All(true));
+    let off = Network::default();
+    let open = Network::All(true);
     for (network, holds, errors) in [
         (&off, Holds::EVERYTHING, "ZeroDivisionError: division by zero"),
         (&off, Holds::EVERYTHING, "cat: a.md: No such file or directory"),

@@ -78,7 +78,8 @@ impl Sandbox {
     /// Starts it, unless it demands to be confined.
     pub(crate) fn within<T, Then: FnOnce()>(
         &self,
-        (may, _): (&Permits, &Places<'_>),
+        may: &Permits,
+        _: &Places<'_>,
         start: impl FnOnce(Spawner) -> io::Result<(T, Then)>,
     ) -> io::Result<T> {
         holds().check(may.strict)?;

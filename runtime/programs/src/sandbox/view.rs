@@ -79,12 +79,13 @@ impl Sandbox {
     pub(crate) fn in_view(
         &self,
         view: &View,
-        (may, places): (&Permits, &Places<'_>),
+        may: &Permits,
+        places: &Places<'_>,
         command: &mut Command,
         variable: impl Fn(&str) -> Option<PathBuf>,
     ) -> io::Result<Spawner> {
         self.holds(may).check(may.strict)?;
-        let (mut named, executables) = self.readable(view, (may, places), command, variable);
+        let (mut named, executables) = self.readable(view, may, places, command, variable);
         let mut read = outermost(named.iter().cloned());
         read.retain(|path| !path.starts_with(&view.path) && !path.starts_with(&self.hidden));
         let is_read = |path: &Path| read.iter().any(|place| path.starts_with(place));
@@ -152,7 +153,8 @@ impl Sandbox {
     fn readable(
         &self,
         view: &View,
-        (may, places): (&Permits, &Places<'_>),
+        may: &Permits,
+        places: &Places<'_>,
         command: &mut Command,
         variable: impl Fn(&str) -> Option<PathBuf>,
     ) -> (Vec<PathBuf>, Vec<PathBuf>) {
@@ -262,7 +264,8 @@ pub fn check_views() -> io::Result<()> {
     let sandbox = Sandbox::new(None, None, &hidden)?;
     let spawner = sandbox.in_view(
         &view,
-        (&Permits::default(), &places),
+        &Permits::default(),
+        &places,
         &mut Command::new("sh"),
         |_| None,
     )?;

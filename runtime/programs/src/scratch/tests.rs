@@ -7,9 +7,11 @@ fn each_program_has_a_folder_of_its_own_and_the_last_takes_all_away() {
     let root = tempfile::tempdir().expect("a folder");
     let scratches = Arc::new(Scratches::new(root.path().to_owned()));
     let make = || scratches.make().expect("a folder");
-    let (first, second) = (make(), make());
+    let first = make();
+    let second = make();
     let place = |scratch: &Scratch| scratch.path().to_owned();
-    let (path, other) = (place(&first), place(&second));
+    let path = place(&first);
+    let other = place(&second);
     // While the one is removed, the folder above it is locked.
     assert_ne!(path.parent(), other.parent());
     let about = fs::metadata(&path).expect("it is there");
@@ -36,8 +38,10 @@ fn each_program_has_a_folder_of_its_own_and_the_last_takes_all_away() {
 #[cfg(target_os = "linux")]
 #[test]
 fn locked_folders_are_unlocked_and_no_link_is_followed() {
-    let (root, outside) = (tempfile::tempdir(), tempfile::tempdir());
-    let (root, outside) = (root.expect("a folder"), outside.expect("a folder"));
+    let root = tempfile::tempdir();
+    let outside = tempfile::tempdir();
+    let root = root.expect("a folder");
+    let outside = outside.expect("a folder");
     let set =
         |path: &Path, mode| fs::set_permissions(path, Permissions::from_mode(mode)).expect("it is there");
     let mode = |path: &Path| fs::metadata(path).expect("it is there").permissions().mode() & 0o777;

@@ -205,8 +205,7 @@ fn files_are_counted_up_to_the_bound() {
     let folder = tempfile::tempdir().expect("a folder");
     fs::write(folder.path().join("one"), vec![1; 2 * 1024 * 1024]).expect("a file");
     fs::write(folder.path().join("two"), "").expect("a file");
-    let too_much =
-        |mib_max, files_max| too_much_in((&[folder.path().to_owned()], 0), mib_max, files_max, || 0);
+    let too_much = |mib_max, files_max| too_much_in(&[folder.path().to_owned()], 0, mib_max, files_max, || 0);
     assert_eq!(
         too_much(1, FILES_MAX).as_deref(),
         Some("more than 1 MiB in files")

@@ -186,7 +186,8 @@ fn failure(message: impl Into<String>) -> ExecutionError {
 }
 
 fn mismatch(left: &dyn Val, right: &dyn Val) -> ExecutionError {
-    let (left, right) = (left.get_type().name(), right.get_type().name());
+    let left = left.get_type().name();
+    let right = right.get_type().name();
     failure(format!("cannot compare {left} with {right}"))
 }
 
@@ -267,7 +268,8 @@ fn equal(left: &dyn Val, right: &dyn Val) -> Result<bool, ExecutionError> {
 }
 
 fn order<'b, 'v>(args: &[CowVal<'b, 'v>], accepts: fn(Ordering) -> bool) -> Outcome<'b, 'v> {
-    let (left, right) = (&*args[0], &*args[1]);
+    let left = &*args[0];
+    let right = &*args[1];
     let ordered = left.as_comparer().filter(|_| family(left) == family(right));
     let ordered = ordered.ok_or_else(|| mismatch(left, right))?;
     for side in [left, right] {

@@ -162,7 +162,8 @@ impl<'a> Rewriter<'a> {
         let is_spent =
             matches!(&select.operand.expr, Expr::Ident(name) if name == "spent" && !self.is_bound(name));
         if is_spent && !SPENT.contains(&select.field.as_str()) {
-            let (field, known) = (select.field, SPENT.join(", "));
+            let field = select.field;
+            let known = SPENT.join(", ");
             return Err(format!("unknown field `spent.{field}`; use one of {known}"));
         }
         self.visit(&mut select.operand)?;
@@ -236,7 +237,8 @@ impl<'a> Rewriter<'a> {
     /// The initial value, loop condition and result come from the parser's macros, and have a constant cost.
     fn comprehension(&mut self, comprehension: &mut ComprehensionExpr) -> Result<(), String> {
         self.visit_wrapped(&mut comprehension.iter_range)?;
-        let (outer, before) = (self.bound.len(), self.steps);
+        let outer = self.bound.len();
+        let before = self.steps;
         self.bound
             .extend([comprehension.iter_var.clone(), comprehension.accu_var.clone()]);
         self.visit(&mut comprehension.loop_step)?;

@@ -130,7 +130,8 @@ fn a_bundle_cannot_extend_the_expiry_of_the_operators_default() {
 #[test]
 fn the_digest_covers_the_deciding_rules_and_nothing_else() {
     let digest = |text: &str| decide(text, "", Irreversible).digest;
-    let (first, second) = (rule("a", "ask", ""), rule("b", "ask", ""));
+    let first = rule("a", "ask", "");
+    let second = rule("b", "ask", "");
     let unrelated = rule("c", "allow", "") + &rule("d", "deny", "when = 'false'");
     assert_eq!(
         digest(&format!("{first}{second}")),

@@ -22,7 +22,8 @@ pub(super) fn measure(held: &mut Holdings, option: SignalId, run: &RunReport, no
     let Some((outcome, spent)) = credit::surest(&run.outcomes).zip(run.spent) else {
         return Vec::new();
     };
-    let (scope, bundle) = (ScopeId::of(&run.receipt.scope), BundleClass::default());
+    let scope = ScopeId::of(&run.receipt.scope);
+    let bundle = BundleClass::default();
     let (writer, replica) = held.writer_for(Origin::tenant_number(&run.receipt.tenant));
     let measured = Measured {
         signal: option,

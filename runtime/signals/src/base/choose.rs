@@ -512,7 +512,8 @@ impl Chooser<'_> {
             let signal = choice.signals[place].id;
             chance(&[lot(ask).as_bytes(), b"lot", signal.as_bytes()])
         };
-        let (left_known, right_known) = (&choice.considered[left], &choice.considered[right]);
+        let left_known = &choice.considered[left];
+        let right_known = &choice.considered[right];
         left_known
             .runs
             .total_cmp(&right_known.runs)
@@ -531,7 +532,8 @@ impl Chooser<'_> {
     }
 
     fn expose(&self, ask: &RecallRequest, choice: &Choice, place: usize) -> Exposure {
-        let (known, signal) = (&choice.considered[place], &choice.signals[place]);
+        let known = &choice.considered[place];
+        let signal = &choice.signals[place];
         let withheld = match ask.lists(signal) {
             Some(_) => 0.0,
             None => self.held.params.audit_share,

@@ -80,7 +80,8 @@ impl KnowledgeBase {
 
     /// Returns a tenant's own lessons that say nearly the same. A lesson is merged once, and a merged one never.
     pub fn mergeable(&self, tenant: u128, now: u64) -> Vec<Mergeable> {
-        let (replica, view) = (&self.held.replica, self.held.view(tenant, now));
+        let replica = &self.held.replica;
+        let view = self.held.view(tenant, now);
         let mut done: BTreeSet<SignalId> = replica
             .signals()
             .flat_map(|signal| signal.parents.clone())
@@ -135,7 +136,8 @@ impl KnowledgeBase {
         text: &str,
         now: u64,
     ) -> Result<Contributed, Refusal> {
-        let (replica, text) = (&self.held.replica, hygiene::lesson(text)?);
+        let replica = &self.held.replica;
+        let text = hygiene::lesson(text)?;
         let alive = parents.iter().filter(|id| !replica.is_dead(**id));
         let alive: Vec<&Signal> = alive.filter_map(|id| Some(&**replica.signal(*id)?)).collect();
         let Some(first) = alive.first().filter(|_| alive.len() == parents.len()) else {

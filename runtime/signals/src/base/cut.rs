@@ -92,7 +92,8 @@ impl KnowledgeBase {
                         && newest.changes.1 == changes.1
                         && age(newest.snapshot.view.1) < VIEW_MS
                 });
-                let (version, at) = (self.history().new_version(), Timestamp(now));
+                let version = self.history().new_version();
+                let at = Timestamp(now);
                 let snapshot = Snapshot {
                     cut: Cut {
                         digest: self.known(),
@@ -208,8 +209,10 @@ impl KnowledgeBase {
         vector: Option<&Vector>,
         banned: &BTreeSet<SignalId>,
     ) -> Decided {
-        let (held, snapshots) = (&mut self.held, &mut self.snapshots);
-        let (tenant, at) = (Origin::tenant_number(&ask.tenant), snapshot.cut.at.0);
+        let held = &mut self.held;
+        let snapshots = &mut self.snapshots;
+        let tenant = Origin::tenant_number(&ask.tenant);
+        let at = snapshot.cut.at.0;
         let (_, removals) = held.change_counts();
         if std::mem::replace(&mut snapshots.removals, removals) != removals {
             snapshots.views.clear();

@@ -83,6 +83,14 @@ impl ExternalRecall {
     }
 }
 
+/// The run that taught a lesson, and the scope to which the lesson applies.
+#[derive(Debug, Clone, Copy)]
+pub struct LessonOrigin<'a> {
+    pub tenant: &'a TenantId,
+    pub scope: &'a ScopePath,
+    pub run: JobId,
+}
+
 impl KnowledgeBase {
     /// Adds the options that are new, and appends their facts.
     pub fn add_options(
@@ -91,7 +99,8 @@ impl KnowledgeBase {
         facts: &mut Vec<Fact>,
         now: u64,
     ) -> Result<(), Refusal> {
-        let (ask, tenant) = (&recall.ask, Origin::tenant_number(&recall.ask.tenant));
+        let ask = &recall.ask;
+        let tenant = Origin::tenant_number(&recall.ask.tenant);
         for body in recall.options.iter().map(|option| action(option)) {
             if !self.held.has(tenant, signal_id(&ask.scope, Polarity::Do, &body)) {
                 let replica = &self.held.replica;
@@ -113,7 +122,11 @@ impl KnowledgeBase {
                 if let Some((.., id)) = least.filter(|_| known.len() >= OPTIONS_MAX) {
                     facts.extend(self.held.evict(id, tenant, now));
                 }
-                let origin = (&ask.tenant, &ask.scope, ask.job_id);
+                let origin = LessonOrigin {
+                    tenant: &ask.tenant,
+                    scope: &ask.scope,
+                    run: ask.job_id,
+                };
                 let contribution = Contribution {
                     born_in: None,
                     ..contribution(origin, Polarity::Do, body, &recall.caller)
@@ -154,7 +167,8 @@ impl KnowledgeBase {
     pub fn recalled(&mut self, receipt: &Receipt, now: u64) -> Recalled {
         let tenant = Origin::tenant_number(&receipt.tenant);
         self.views.refresh(&self.held, tenant, now);
-        let (replica, params) = (&self.held.replica, &self.held.params);
+        let replica = &self.held.replica;
+        let params = &self.held.params;
         let mut shown = receipt.exposures.clone();
         shown.retain(|one| {
             one.kept && matches!(one.body, SignalBody::Text { .. }) && !replica.is_dead(one.signal)
@@ -194,7 +208,9 @@ impl KnowledgeBase {
         reporter: &str,
         outcome: &Outcome,
     ) -> (bool, Vec<(ReceiptId, Vec<Fact>)>) {
-        let (replica, params, now) = (&self.held.replica, &self.held.params, outcome.at.0);
+        let replica = &self.held.replica;
+        let params = &self.held.params;
+        let now = outcome.at.0;
         let tenant = Origin::tenant_number(&receipt.tenant);
         if receipt.arm == Arm::Control {
             // It teaches nothing, and a caller cannot choose to be in the control group.
@@ -262,24 +278,26 @@ impl KnowledgeBase {
     /// Adds a lesson, redacted, that the run or job `origin.2` taught. That run is no evidence for it.
     pub fn propose(
         &mut self,
-        origin: (&TenantId, &ScopePath, JobId),
-        lesson: (Polarity, &str),
+        origin: LessonOrigin<'_>,
+        polarity: Polarity,
+        text: &str,
         source: &str,
         now: u64,
     ) -> Result<(Contributed, String), Refusal> {
-        self.propose_derived(origin, lesson, source, None, now)
+        self.propose_derived(origin, polarity, text, source, None, now)
     }
 
     /// Like [`Self::propose`], for a lesson that is revoked and erased with its parent.
     pub fn propose_derived(
         &mut self,
-        origin: (&TenantId, &ScopePath, JobId),
-        (polarity, text): (Polarity, &str),
+        origin: LessonOrigin<'_>,
+        polarity: Polarity,
+        text: &str,
         source: &str,
         parent: Option<SignalId>,
         now: u64,
     ) -> Result<(Contributed, String), Refusal> {
-        let (_, scope, run) = origin;
+        let LessonOrigin { scope, run, .. } = origin;
         let text = hygiene::lesson(text)?;
         let body = SignalBody::Text { text: text.clone() };
         let id = self.held.id_of(scope, polarity, &body);
@@ -299,11 +317,12 @@ impl KnowledgeBase {
 }
 
 fn contribution(
-    (tenant, scope, run): (&TenantId, &ScopePath, JobId),
+    origin: LessonOrigin<'_>,
     polarity: Polarity,
     body: SignalBody,
     source: &str,
 ) -> Contribution {
+    let LessonOrigin { tenant, scope, run } = origin;
     Contribution {
         scope: scope.clone(),
         proposal: Proposal {

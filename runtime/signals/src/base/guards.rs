@@ -34,7 +34,7 @@ pub(super) fn book(held: &Holdings, tenant: u128, mode_max: GuardMode, now: u64)
     let view = BeliefCache::of(&held.replica, held.origin(tenant), now, &held.params);
     let entries = signals.into_iter().filter_map(|signal| match Outage::of(signal) {
         Some(found) => outage(held, signal, found, &view),
-        None => entry(held, signal, (&view, now), mode_max),
+        None => entry(held, signal, &view, now, mode_max),
     });
     GuardBook::new(entries.collect())
 }
@@ -65,7 +65,8 @@ fn outage(held: &Holdings, signal: &Signal, found: Outage, view: &BeliefCache) -
 fn entry(
     held: &Holdings,
     signal: &Signal,
-    (view, now): (&BeliefCache, u64),
+    view: &BeliefCache,
+    now: u64,
     mode_max: GuardMode,
 ) -> Option<Entry> {
     let SignalBody::Action { args, .. } = &signal.body else {

@@ -141,7 +141,8 @@ impl Holdings {
         );
         for (signal, measured) in &self.shipped {
             for one in measured {
-                let (runs, gain) = (one.runs.to_le_bytes(), one.gain_milli.to_le_bytes());
+                let runs = one.runs.to_le_bytes();
+                let gain = one.gain_milli.to_le_bytes();
                 parts.push([signal.as_bytes(), one.scope.as_str().as_bytes(), &runs, &gain].concat());
             }
         }
@@ -238,7 +239,8 @@ impl Holdings {
 
     /// Facts that a reader who works for a tenant may have.
     pub(super) fn shared(&self, tenant: u128) -> Vec<Fact> {
-        let (tenants, groups) = (BTreeSet::from([tenant]), BTreeSet::new());
+        let tenants = BTreeSet::from([tenant]);
+        let groups = BTreeSet::new();
         let reader = Audience {
             node: 0,
             tenants: &tenants,
@@ -252,7 +254,8 @@ impl Holdings {
 
     /// Removes every fact that a tenant of this node may not read. Its own and those shared with it remain.
     pub(super) fn restrict(&mut self, tenant: u128) {
-        let (tenants, groups) = (BTreeSet::from([tenant]), self.groups.clone());
+        let tenants = BTreeSet::from([tenant]);
+        let groups = self.groups.clone();
         let reader = Audience {
             node: self.node,
             tenants: &tenants,
@@ -457,7 +460,9 @@ impl Holdings {
 
     /// The writer of a tenant's origin on this node, and the replica that it writes into.
     pub(super) fn writer_for(&mut self, tenant: u128) -> (&mut Writer, &mut Replica) {
-        let (origin, inc, count) = (self.origin(tenant), self.inc, self.count);
+        let origin = self.origin(tenant);
+        let inc = self.inc;
+        let count = self.count;
         let replica = &mut self.replica;
         let writer = self
             .writers
@@ -542,7 +547,8 @@ impl Holdings {
     /// Whether there is a signal for a tenant of this node: what another one keeps to itself is not there for it, nor what only
     /// origins have said that are not believed any more. The node itself says nothing twice.
     pub(super) fn has(&self, tenant: u128, signal: SignalId) -> bool {
-        let (tenants, own) = (BTreeSet::from([tenant]), self.origin(tenant));
+        let tenants = BTreeSet::from([tenant]);
+        let own = self.origin(tenant);
         let reader = self.audience(&tenants);
         let counts = |author: Origin| author == own || !self.replica.is_revoked(author);
         self.replica

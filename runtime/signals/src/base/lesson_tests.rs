@@ -390,7 +390,8 @@ fn a_correction_supersedes_a_lesson_until_it_is_reversed_or_revoked() {
 
 #[test]
 fn a_node_that_was_away_erases_the_task_that_its_correction_has_inherited() {
-    let (mut one, mut two) = (Agent::new(1), Agent::new(2));
+    let mut one = Agent::new(1);
+    let mut two = Agent::new(2);
     let old = one.teach(RULE);
     let erased = JobId::new(1, 2);
     one.link(old, "Where is my order?");

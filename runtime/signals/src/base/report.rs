@@ -270,7 +270,8 @@ impl<'a> Reports<'a> {
     }
 
     fn state_of(&self, signal: &Signal) -> SignalState {
-        let (replica, params) = (&self.held.replica, &self.held.params);
+        let replica = &self.held.replica;
+        let params = &self.held.params;
         lifecycle::state(replica, &self.view, signal.id, self.now, params).state
     }
 
@@ -326,7 +327,8 @@ impl<'a> Reports<'a> {
 
     fn exposure_row(&self, key: &CellKey) -> ExposureRow {
         let seen = self.seen(key);
-        let (mut control_n, mut control_y) = (0.0, 0.0);
+        let mut control_n = 0.0;
+        let mut control_y = 0.0;
         for (_, cell) in self.held.replica.scope_cells(key.scope) {
             let cell = cell.clone().brought_to(self.now, &self.held.params);
             control_n += fixed::to_f64(i64::from(cell.control_n));

@@ -29,7 +29,9 @@ pub struct Retraction {
 impl Retraction {
     /// Adds a run that was credited against `baseline` and proposed `lessons`. Runs must come in the order of their times.
     pub fn add(&mut self, report: &RunReport, baseline: f64, lessons: &[SignalId]) {
-        let (held, receipt, at) = (&mut self.evidence, &report.receipt, report.at.0);
+        let held = &mut self.evidence;
+        let receipt = &report.receipt;
+        let at = report.at.0;
         let tenant = Origin::tenant_number(&receipt.tenant);
         if let Some(option) = option_of(receipt) {
             choices::measure(held, option, report, at);

@@ -110,7 +110,8 @@ impl<'a> Router<'a> {
             row(
                 option,
                 candidate,
-                (kind.baseline, f64::from(taken) / f64::from(DRAWS)),
+                kind.baseline,
+                f64::from(taken) / f64::from(DRAWS),
             )
         })
         .collect()
@@ -319,7 +320,7 @@ fn weighed(open: &[(&ModelOption, Candidate)], decision: &Decision) -> Vec<Consi
         .collect()
 }
 
-fn row(option: &ModelOption, candidate: &Candidate, (baseline, share): (f64, f64)) -> ModelRow {
+fn row(option: &ModelOption, candidate: &Candidate, baseline: f64, share: f64) -> ModelRow {
     let Posterior { mean, sd, runs, .. } = candidate.posterior;
     let success = Interval::of(baseline + mean, sd);
     let usd = candidate

@@ -207,7 +207,8 @@ fn each_run_works_in_one_of_the_listed_ways_and_the_best_one_hangs_on_its_kind()
     let ways = ["first", "second"].map(|name| format!("{{\"strategy\":\"{name}\"}}"));
     let mut right_of_sixth = 0;
     for number in 0..900 {
-        let (kind, now) = (number % 6, NOW + u64::from(number) * 30_000);
+        let kind = number % 6;
+        let now = NOW + u64::from(number) * 30_000;
         let ask = RecallRequest {
             scope: format!("read/kind-{kind}").parse().expect("a scope"),
             ways: BTreeMap::from([(SCHEMA.to_owned(), ways.to_vec())]),
@@ -592,7 +593,8 @@ fn revoking_takes_descendants_along() {
     let mut base = KnowledgeBase::open(opening());
     let mut contribute = |words: &str, source: &str, parents: Vec<SignalId>| {
         let mut proposal = text(words);
-        (proposal.source, proposal.parents) = (source.to_owned(), parents);
+        proposal.source = source.to_owned();
+        proposal.parents = parents;
         let contribution = Contribution {
             scope: "read".parse().expect("a scope"),
             proposal,
@@ -669,7 +671,8 @@ fn tenants_are_looked_after_in_turn() {
 #[test]
 fn a_run_that_never_ends_is_under_way_up_to_the_bound() {
     let mut base = KnowledgeBase::open(opening());
-    let (signal, other) = (SignalId::from_bytes([1; 16]), ask(2).receipt_id);
+    let signal = SignalId::from_bytes([1; 16]);
+    let other = ask(2).receipt_id;
     base.trials.start(signal, ask(1).receipt_id, NOW);
     base.tick(NOW + trials::TRIAL_MS_MAX - 1);
     assert!(base.trials.is_taken(signal, other));
@@ -789,13 +792,11 @@ fn what_was_revoked_is_not_said_anew() {
 #[test]
 fn what_a_convicted_node_has_said_another_one_can_say_anew() {
     let tenant = Origin::tenant_number(&TenantId::default());
-    let (advice, run) = (
-        said(tenant, "Read the tables first.", Visibility::Tenant),
-        RecallRequest {
-            models: vec![option("local/small")],
-            ..ask(1)
-        },
-    );
+    let advice = said(tenant, "Read the tables first.", Visibility::Tenant);
+    let run = RecallRequest {
+        models: vec![option("local/small")],
+        ..ask(1)
+    };
     let mut convicted = KnowledgeBase::open(Opening { node: 8, ..opening() });
     convicted.contribute(&advice, NOW).expect("it is fine");
     assert_eq!(convicted.enlist(&run, NOW).len(), 1);
@@ -822,10 +823,8 @@ fn what_a_node_has_taught_is_revoked_and_others_can_say_it_anew() {
         let taken = base.contribute(&said(tenant, words, Visibility::Tenant), NOW);
         taken.expect("it is fine")
     };
-    let (own, common) = (
-        "Read the tables first.",
-        "Quote the sentence that names the price.",
-    );
+    let own = "Read the tables first.";
+    let common = "Quote the sentence that names the price.";
     let mut liar = KnowledgeBase::open(Opening { node: 8, ..opening() });
     let lie = say(&mut liar, own).signal;
     say(&mut liar, common);
@@ -907,7 +906,9 @@ fn what_two_tenants_say_alike_is_there_for_both() {
         let taken = base.contribute(&said(tenant, words, Visibility::Tenant), NOW);
         taken.expect("it is fine")
     };
-    let (first, second, again) = (say(3), say(own), say(own));
+    let first = say(3);
+    let second = say(own);
+    let again = say(own);
     assert_eq!((first.signal, first.is_new), (second.signal, second.is_new));
     assert!(first.is_new && !again.is_new);
     assert_eq!(readable(&base, 3).1, ["tenant 3"]);
@@ -1075,7 +1076,8 @@ fn an_earlier_claim_that_arrives_later_does_not_change_a_snapshot() {
             ..opening()
         })
     };
-    let (mut here, mut other) = (open(7), open(8));
+    let mut here = open(7);
+    let mut other = open(8);
     let tenant = Origin::tenant_number(&TenantId::default());
     let mut advice = said(
         tenant,

@@ -145,7 +145,8 @@ impl KnowledgeBase {
         if due.is_empty() {
             return Vec::new();
         }
-        let (spans, facts) = (Vec::new(), due.iter().map(|(fact, _)| fact.clone()).collect());
+        let spans = Vec::new();
+        let facts = due.iter().map(|(fact, _)| fact.clone()).collect();
         let received = self.receive(Delta { spans, facts }, now);
         for (fact, proof) in due {
             if let Some(proof) = proof {

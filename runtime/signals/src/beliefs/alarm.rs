@@ -74,7 +74,8 @@ fn lowest(replica: &Replica) -> BTreeSet<ScopeId> {
 
 /// What an origin's late runs in a scope have lost against its earlier ones; `None` where those are too few to tell.
 fn loss(cell: &ScopeCell, now: u64, params: &Params) -> Option<Loss> {
-    let (fast, slow) = (cell.fast_at(now, params), cell.slow_at(now, params));
+    let fast = cell.fast_at(now, params);
+    let slow = cell.slow_at(now, params);
     let runs = fixed::to_f64(i64::from(fast.n));
     let earlier = fixed::to_f64(i64::from(slow.n)) - runs;
     if runs <= 0.0 || earlier < params.drift_runs_min.max(2.0 * runs) {

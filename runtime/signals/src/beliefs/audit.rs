@@ -54,7 +54,8 @@ impl Estimate {
 
     /// Two independent estimates of one thing, each by its precision.
     fn with(self, other: Self) -> Self {
-        let (own, others) = (self.error.powi(-2), other.error.powi(-2));
+        let own = self.error.powi(-2);
+        let others = other.error.powi(-2);
         Self {
             value: (self.value * own + other.value * others) / (own + others),
             error: (own + others).powf(-0.5),
@@ -197,7 +198,8 @@ pub fn uplift(
 /// as it is. Withheld signals tell what one of them adds to the others; for all of a run's signals that is carried on,
 /// in log odds, because outcomes cannot leave the range from 0 to 1: on top of others a signal adds less than alone.
 pub fn gain(replica: &Replica, now: u64, params: &Params, weight: impl Fn(Origin) -> i64) -> Gain {
-    let (mut control, mut all) = (Contrast::default(), Arms::default());
+    let mut control = Contrast::default();
+    let mut all = Arms::default();
     let mut kinds: BTreeMap<ScopeId, Kind> = BTreeMap::new();
     let mut strata = Vec::new();
     for (scope, arms) in scopes(replica, now, params, &weight) {
@@ -271,7 +273,8 @@ fn carried_on(kinds: &[Kind]) -> Option<Estimate> {
     }
     let sum = |of: fn(&Kind, f64) -> f64, odds: f64| kinds.iter().map(|kind| of(kind, odds)).sum::<f64>();
     // Halving finds the one root of a rising function; forty halvings leave less than any outcome shows.
-    let (mut low, mut high) = (-ODDS_MAX, ODDS_MAX);
+    let mut low = -ODDS_MAX;
+    let mut high = ODDS_MAX;
     for _ in 0..40 {
         let middle = f64::midpoint(low, high);
         if sum(Kind::missed, middle) < contrast.sum {

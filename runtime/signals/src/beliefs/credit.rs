@@ -146,7 +146,8 @@ pub fn baseline(
     params: &Params,
     weight: impl Fn(Origin) -> i64,
 ) -> f64 {
-    let (mut mean, mut worth) = (BASELINE_PRIOR, BASELINE_PRIOR_RUNS);
+    let mut mean = BASELINE_PRIOR;
+    let mut worth = BASELINE_PRIOR_RUNS;
     for scope in lineage(replica, scope).into_iter().rev() {
         let sums = scope_sums(replica, scope, now, params, &weight);
         let runs = fixed::to_f64(sums.0);
@@ -170,7 +171,8 @@ fn scope_sums(
         .scope_cells(scope)
         .fold((0, 0), |(runs, rest), (origin, cell)| {
             let Sums { n, adv, .. } = cell.slow_at(now, params);
-            let (n, believed) = (i64::from(n), weight(*origin));
+            let n = i64::from(n);
+            let believed = weight(*origin);
             let adv = adv.clamp(-2 * n, 2 * n);
             (
                 runs + n * believed / fixed::ONE,

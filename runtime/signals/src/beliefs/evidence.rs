@@ -64,7 +64,8 @@ pub(super) struct Total {
 
 impl Total {
     pub(super) fn add(&mut self, sums: Sums, weight: i64) {
-        let (n, y) = (i64::from(sums.n), i64::from(sums.y));
+        let n = i64::from(sums.n);
+        let y = i64::from(sums.y);
         // An advantage beyond -1 and 1 per run can be no observation.
         let adv = sums.adv.clamp(-2 * n, 2 * n);
         if weight == fixed::ONE {

@@ -291,10 +291,8 @@ impl Record {
             view, now, params, ..
         } = reading.by;
         // Where a signal stands outlasts an alarm, so one node's votes do not move it.
-        let (regime, bound) = (
-            view.carried(key.scope, key.signal),
-            LazyCell::new(|| view.bound(key)),
-        );
+        let regime = view.carried(key.scope, key.signal);
+        let bound = LazyCell::new(|| view.bound(key));
         for (origin, cell) in reading.replica.cells(key) {
             let sums = cell.slow_at(now, params);
             self.claimed += fixed::to_f64(i64::from(sums.n));

@@ -35,7 +35,8 @@ impl Posterior {
     /// wide as for whatever is concluded from elsewhere.
     #[must_use]
     pub fn leaning(self, runs: f64, gain: f64, params: &Params) -> Self {
-        let (own, more) = (self.sd.powi(2).recip(), runs / params.noise_var);
+        let own = self.sd.powi(2).recip();
+        let more = runs / params.noise_var;
         Self {
             mean: (self.mean * own + gain * more) / (own + more),
             sd: (own + more).recip().sqrt(),
@@ -46,7 +47,8 @@ impl Posterior {
     /// What is expected after this evidence.
     #[must_use]
     pub fn after(self, evidence: Evidence, params: &Params) -> Self {
-        let (noise, prior) = (noise(evidence, params), self.sd.powi(2));
+        let noise = noise(evidence, params);
+        let prior = self.sd.powi(2);
         let precision = 1.0 / prior + evidence.n / noise;
         Self {
             mean: (self.mean / prior + evidence.adv / noise) / precision,

@@ -254,7 +254,8 @@ fn votes(
     if cells.clone().all(|(_, cell)| cell.votes.is_empty()) {
         return None;
     }
-    let (mut votes, mut active) = (Votes::new(), BTreeSet::new());
+    let mut votes = Votes::new();
+    let mut active = BTreeSet::new();
     for (origin, cell) in cells {
         let runs = i64::from(cell.slow_at(now, params).n);
         if runs * 2 < fixed::ONE || !trusted(*origin) {

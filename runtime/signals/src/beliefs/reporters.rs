@@ -151,7 +151,8 @@ impl Reporters {
             .entry((tenant, ScopeId::tree_of(&report.scope)))
             .or_default();
         let key = key_of(reporter);
-        let (claims, now) = (report.claims(), report.at);
+        let claims = report.claims();
+        let now = report.at;
         let retracted = pool.note(key, &claims, now);
         let exceeds_volume = pool.has_majority
             && claims
@@ -214,7 +215,8 @@ impl Pool {
     }
 
     fn outnumbers(&self, key: u64, signal: SignalId, now: u64) -> bool {
-        let (mut own, mut others) = (0.0, 0.0);
+        let mut own = 0.0;
+        let mut others = 0.0;
         for (of, tally) in self.tallies.get(&signal).into_iter().flatten() {
             *if *of == key { &mut own } else { &mut others } += tally.at(now).counted;
         }

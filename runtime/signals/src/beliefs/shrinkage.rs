@@ -160,8 +160,11 @@ impl Shrinkage {
     /// the scope `above` before that scope's evidence, which is `known`.
     pub fn expected(
         &self,
-        (signal, bundle, below): (SignalId, BundleClass, ScopeId),
-        (above, known): (ScopeId, Evidence),
+        signal: SignalId,
+        bundle: BundleClass,
+        below: ScopeId,
+        above: ScopeId,
+        known: Evidence,
         prior: Posterior,
         params: &Params,
     ) -> Posterior {
@@ -189,7 +192,8 @@ impl Shrinkage {
         let alone = family.and_then(|family| family.unlike.get(&(below, bundle)));
         let alone = alone.copied().unwrap_or(0.0);
         // The mean and the variance of both cases together: it is a sibling, or it is not.
-        let (widest, apart) = (params.prior_sd.powi(2), mean - prior.mean);
+        let widest = params.prior_sd.powi(2);
+        let apart = mean - prior.mean;
         let mixed = variance + alone * (widest - variance) + alone * (1.0 - alone) * apart.powi(2);
         Posterior {
             mean: mean - alone * apart,
@@ -203,8 +207,11 @@ impl Shrinkage {
     /// scope above stands for: the mean over all of them, each with one voice, however many runs it has seen.
     pub fn success(
         &self,
-        (signal, bundle, below): (SignalId, BundleClass, ScopeId),
-        (above, expected): (ScopeId, f64),
+        signal: SignalId,
+        bundle: BundleClass,
+        below: ScopeId,
+        above: ScopeId,
+        expected: f64,
     ) -> f64 {
         let family = self.families.get(&above);
         let member = family.and_then(|family| family.members.get(&(signal, bundle)));
@@ -232,7 +239,8 @@ impl Member {
         scopes: &BTreeSet<ScopeId>,
         params: &Params,
     ) -> Option<Self> {
-        let (mut member, mut runs) = (Self::default(), 0.0);
+        let mut member = Self::default();
+        let mut runs = 0.0;
         for scope in scopes {
             let evidence = slow(*scope);
             if evidence.n >= RUNS_MIN {

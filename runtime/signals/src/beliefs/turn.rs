@@ -37,10 +37,12 @@ pub fn has_turned(reading: &Reading<'_>, scope: ScopeId) -> bool {
     if !is_cut && !view.is_alarmed() {
         return false;
     }
-    let (mut late, mut all) = (0.0, 0.0);
+    let mut late = 0.0;
+    let mut all = 0.0;
     let mut siblings = Vec::new();
     for signal in view.signals(scope) {
-        let (fast, slow) = (reading.fast(signal, scope), reading.slow(signal, scope));
+        let fast = reading.fast(signal, scope);
+        let slow = reading.slow(signal, scope);
         late += fast.n;
         all += slow.n;
         if !was_cut(signal) {

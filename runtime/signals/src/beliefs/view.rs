@@ -292,8 +292,7 @@ impl Reading<'_> {
         let mut expected = Posterior::prior(params);
         for pair in scopes.windows(2) {
             let seen = self.slow(signal, pair[0]);
-            let asked = (signal, self.by.bundle, pair[1]);
-            expected = shrinkage.expected(asked, (pair[0], seen), expected, params);
+            expected = shrinkage.expected(signal, self.by.bundle, pair[1], pair[0], seen, expected, params);
         }
         expected.after(self.slow(signal, scope), params)
     }
@@ -311,7 +310,8 @@ impl Reading<'_> {
             now,
             params,
         } = self.by;
-        let (mut own, mut remote) = (Total::default(), Total::default());
+        let mut own = Total::default();
+        let mut remote = Total::default();
         for bundle in view.bundles(scope, here) {
             let key = CellKey {
                 signal,
@@ -319,7 +319,8 @@ impl Reading<'_> {
                 bundle,
             };
             let alike = bundle_weight(bundle, here, params);
-            let (regime, bound) = (view.regime(scope, signal), LazyCell::new(|| view.bound(&key)));
+            let regime = view.regime(scope, signal);
+            let bound = LazyCell::new(|| view.bound(&key));
             for (origin, held) in self.replica.cells(&key) {
                 // What its origin has not cut yet is read as it will be.
                 let cell = if regime.is_past(&held) {
@@ -339,7 +340,8 @@ impl Reading<'_> {
                 }
             }
         }
-        let (own, remote) = (own.evidence(), remote.evidence());
+        let own = own.evidence();
+        let remote = remote.evidence();
         own.plus(remote.at_most(view.cap(scope)))
     }
 }

@@ -79,12 +79,12 @@ fn deviates(reading: &Reading<'_>, signal: SignalId, scope: ScopeId, z: f64) -> 
 /// error, raises many more false alarms.
 pub fn deviation(left: (f64, f64), right: (f64, f64)) -> f64 {
     let pooled = (left.1 + right.1) / (left.0 + right.0);
-    let both = divergence(left, pooled) + divergence(right, pooled);
+    let both = divergence(left.0, left.1, pooled) + divergence(right.0, right.1, pooled);
     (2.0 * both.max(0.0)).sqrt()
 }
 
 /// How much likelier a sample is under its own mean than under this one, as a logarithm.
-fn divergence((runs, sum): (f64, f64), mean: f64) -> f64 {
+fn divergence(runs: f64, sum: f64, mean: f64) -> f64 {
     let own = (sum / runs).clamp(0.0, 1.0);
     let mean = mean.clamp(1e-9, 1.0 - 1e-9);
     let part = |own: f64, mean: f64| if own > 0.0 { own * (own / mean).ln() } else { 0.0 };

@@ -72,7 +72,8 @@ impl Reach {
     /// are: others try, too, and what they find is heard of. Who works alone draws as widely as ever.
     pub fn of(reading: &Reading<'_>, scope: ScopeId) -> Self {
         let params = reading.by.params;
-        let (mut others, mut runs) = (0.0, 0.0);
+        let mut others = 0.0;
+        let mut runs = 0.0;
         for (origin, cell) in reading.replica.scope_cells(scope) {
             let here = i64::from(cell.slow_at(reading.by.now, params).n);
             if here >= ACTIVE_RUNS && reading.by.view.is_trusted(*origin) {

@@ -171,7 +171,8 @@ impl GuardBook {
         }
         let mut closed = blocking.iter().filter(|entry| !breakers.is_open(entry, call));
         if let Some(entry) = closed.next() {
-            let (signal, why) = (entry.signal, entry.evidence.clone());
+            let signal = entry.signal;
+            let why = entry.evidence.clone();
             for entry in &blocking {
                 breakers.of(entry.signal).block(call.now);
             }
@@ -186,7 +187,8 @@ impl GuardBook {
         }
         let strictest = matching.iter().rev().max_by_key(|entry| entry.mode);
         strictest.map_or(GuardVerdict::Pass, |entry| {
-            let (signal, why) = (entry.signal, entry.evidence.clone());
+            let signal = entry.signal;
+            let why = entry.evidence.clone();
             match entry.mode {
                 GuardMode::Advise => GuardVerdict::Advise { signal, why },
                 GuardMode::Warn | GuardMode::Block => GuardVerdict::Warn { signal, why },

@@ -51,7 +51,9 @@ pub fn cheapest(tiers: &[Tier]) -> Vec<usize> {
 /// What a success is expected to cost where models are tried in this order, each where the work of the one before is
 /// refused.
 fn cost_per_success(tiers: &[Tier], order: &[usize]) -> f64 {
-    let (mut cost, mut success, mut reached) = (0.0, 0.0, 1.0);
+    let mut cost = 0.0;
+    let mut success = 0.0;
+    let mut reached = 1.0;
     for tier in order.iter().map(|place| tiers[*place]) {
         cost += reached * tier.cost;
         success += reached * tier.success;

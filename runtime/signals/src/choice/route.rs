@@ -277,7 +277,8 @@ fn successes(lot: Lot, baseline: f64, candidates: &[Candidate]) -> Vec<f64> {
         if candidates[place].tokens.is_none() {
             let is_tried = |next: &usize| *next == last || candidates[*next].tokens.is_some();
             let next = (place + 1..=last).find(is_tried).unwrap_or(last);
-            let (below, above) = (successes[place - 1], successes[next]);
+            let below = successes[place - 1];
+            let above = successes[next];
             successes[place] = below + (above - below) / (next - place + 1) as f64;
         }
     }
@@ -309,7 +310,8 @@ fn cheapest(kind: &TaskKind, prospects: &[Prospect]) -> Vec<usize> {
 fn ablest(prospects: &[Prospect], places: impl DoubleEndedIterator<Item = usize>) -> Option<usize> {
     // The last one of equals is the largest to the iterator, so the order is turned around.
     places.rev().max_by(|left, right| {
-        let (left, right) = (&prospects[*left], &prospects[*right]);
+        let left = &prospects[*left];
+        let right = &prospects[*right];
         left.success.total_cmp(&right.success)
     })
 }

@@ -47,9 +47,10 @@ pub fn success(reading: &Reading<'_>, lot: Lot, way: SignalId, scope: &ScopePath
 fn expected(reading: &Reading<'_>, way: SignalId, scope: &ScopePath) -> Success {
     let mut scopes: Vec<ScopeId> = scope.lineage().map(|path| ScopeId::of(&path)).collect();
     scopes.reverse();
-    let (view, bundle) = (reading.by.view, reading.by.bundle);
+    let view = reading.by.view;
+    let bundle = reading.by.bundle;
     let elsewhere = scopes.windows(2).fold(EVEN, |above, pair| {
-        view.shrinkage().success((way, bundle, pair[1]), (pair[0], above))
+        view.shrinkage().success(way, bundle, pair[1], pair[0], above)
     });
     let here = ScopeId::of(scope);
     let own = reading.slow(way, here);

@@ -184,7 +184,8 @@ pub fn fact(key: &[u8], value: &[u8]) -> Result<Fact, Flaw> {
         return Err(Flaw::Newer);
     }
     let read = |bytes| ByteReader::of_version(bytes, *version);
-    let (mut key, mut value) = (read(key), read(value));
+    let mut key = read(key);
+    let mut value = read(value);
     let stamp = Stamp {
         inc: value.small()?,
         seq: value.number()?,
@@ -249,7 +250,7 @@ fn fact_of(key: &mut ByteReader<'_>, value: &mut ByteReader<'_>, stamp: Stamp) -
                 at: value.number()?,
             },
         },
-        kind if is_other_kind(kind) => other_fact(key, value, (kind, stamp))?,
+        kind if is_other_kind(kind) => other_fact(key, value, kind, stamp)?,
         _ => return Err(Flaw::Damaged),
     })
 }
@@ -258,7 +259,8 @@ fn fact_of(key: &mut ByteReader<'_>, value: &mut ByteReader<'_>, stamp: Stamp) -
 fn other_fact(
     key: &mut ByteReader<'_>,
     value: &mut ByteReader<'_>,
-    (kind, stamp): (u8, Stamp),
+    kind: u8,
+    stamp: Stamp,
 ) -> Result<Fact, Flaw> {
     let about = values::about(key)?;
     let length = key.left().checked_sub(key.origin_bytes()).ok_or(Flaw::Cut)?;

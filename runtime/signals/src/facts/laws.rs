@@ -249,9 +249,11 @@ impl Fleet {
 
     fn write(&mut self, place: usize) {
         let now = self.clock(place);
-        let (what, number) = (self.dice.below(40), self.dice.below(SIGNALS));
+        let what = self.dice.below(40);
+        let number = self.dice.below(SIGNALS);
         let scope = SCOPES[self.dice.place(SCOPES.len())];
-        let (path, amount) = (scope_path(scope), self.dice.below(1 << 16));
+        let path = scope_path(scope);
+        let amount = self.dice.below(1 << 16);
         let revoked = self.nodes[self.dice.place(self.nodes.len())].writer.origin;
         let votes = self.dice.below(3);
         let Node { replica, writer, .. } = &mut self.nodes[place];
@@ -267,7 +269,8 @@ impl Fleet {
             0..4 if self.is_foul || !self.is_long => writer.signal(replica, signal(number, now)),
             0..6 => writer.scope(replica, &path),
             6 => {
-                let (stands, follows) = (signal_id(number), signal_id(number + 1));
+                let stands = signal_id(number);
+                let follows = signal_id(number + 1);
                 writer.alias(replica, Alias { stands, follows })
             }
             7 => {
@@ -323,7 +326,8 @@ impl Fleet {
     /// A node signs two values under one stamp. A node that sees both keeps the same of them, whichever came first.
     fn equivocate(&mut self, place: usize) {
         let now = self.clock(place);
-        let (number, scope) = (self.dice.below(SIGNALS), SCOPES[self.dice.place(SCOPES.len())]);
+        let number = self.dice.below(SIGNALS);
+        let scope = SCOPES[self.dice.place(SCOPES.len())];
         let what = self.dice.below(3);
         let Node { replica, writer, .. } = &mut self.nodes[place];
         let one = match what {
@@ -336,7 +340,8 @@ impl Fleet {
         let two = contradict(&one);
         let larger = if hash(&two) > hash(&one) { &two } else { &one };
         for turn in 0..2 {
-            let (to, at) = (self.dice.place(self.nodes.len()), &mut self.ended);
+            let to = self.dice.place(self.nodes.len());
+            let at = &mut self.ended;
             let now = self.now + self.nodes[to].skew_ms - SKEW_MS;
             let replica = &mut self.nodes[to].replica;
             let pair = if turn == 0 { [&one, &two] } else { [&two, &one] };

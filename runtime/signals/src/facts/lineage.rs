@@ -34,7 +34,7 @@ pub enum Revocation {
 }
 
 /// Whether an origin is this node, as it works for a tenant or for any.
-fn is_of(origin: Origin, (node, tenant): (u64, Option<u128>)) -> bool {
+fn is_of(origin: Origin, node: u64, tenant: Option<u128>) -> bool {
     let is_meant = origin.node == node && tenant.is_none_or(|tenant| origin.tenant == tenant);
     is_meant && origin != Origin::BUILTIN
 }
@@ -74,7 +74,7 @@ pub fn roots(replica: &Replica, what: &Revocation) -> Vec<SignalId> {
         Revocation::Signals(signals) => signals.clone(),
         Revocation::Source(source) => chosen(&|signal| signal.source == *source),
         Revocation::Tenant(tenant) => said_alone(&|author| author.tenant == *tenant),
-        Revocation::Node { node, tenant } => said_alone(&|author| is_of(author, (*node, *tenant))),
+        Revocation::Node { node, tenant } => said_alone(&|author| is_of(author, *node, *tenant)),
     }
 }
 
@@ -97,7 +97,7 @@ pub fn revoke(replica: &Replica, what: &Revocation, why: Why, by: Origin, at: u6
                 }
             }
             let origins = replica.origins();
-            let origins = origins.filter(|origin| is_of(*origin, (*node, *tenant)));
+            let origins = origins.filter(|origin| is_of(*origin, *node, *tenant));
             origins.map(Target::Origin).collect()
         }
         Revocation::Signal(_) | Revocation::Signals(_) | Revocation::Source(_) => BTreeSet::new(),

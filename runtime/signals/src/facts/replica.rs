@@ -326,7 +326,8 @@ impl Replica {
 
     /// Returns the evidence at a key, by origin.
     pub fn cells(&self, key: &CellKey) -> impl Iterator<Item = (Origin, Cell)> + '_ {
-        let (key, cells) = (*key, self.cells.in_slot(self.cells.slot(key), &self.logs));
+        let cells = self.cells.in_slot(self.cells.slot(key), &self.logs);
+        let key = *key;
         cells.filter_map(move |(origin, cell)| {
             match self.history.earlier(|| Subject::Entry(Entry::Cell(key, origin))) {
                 None => Some((origin, cell)),
@@ -715,7 +716,8 @@ impl Replica {
     pub fn absorb(&mut self, delta: Delta, now: u64, mut each: impl FnMut(&Fact, Merged)) {
         let mut stuck = Versions::new();
         for fact in delta.facts {
-            let (stream, seq) = (fact.stream(), fact.stamp().seq);
+            let stream = fact.stream();
+            let seq = fact.stamp().seq;
             let merged = self.merge(&fact, now);
             if merged == Merged::Full && self.parked.len() >= PARKED_MAX {
                 let least = stuck.entry(stream).or_insert(seq);

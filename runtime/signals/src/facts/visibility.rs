@@ -111,7 +111,8 @@ impl Audience<'_> {
 /// Whether runs inside of its author's tenant have done well with a signal. Runs of the scopes below are counted at the
 /// signal's own scope, too.
 fn has_helped(replica: &Replica, signal: &Signal) -> bool {
-    let (home, tenant) = (ScopeId::of(&signal.scope), signal.author.tenant);
+    let home = ScopeId::of(&signal.scope);
+    let tenant = signal.author.tenant;
     let keys = replica.keys_of(signal.id);
     let at_home = keys
         .iter()

@@ -113,7 +113,8 @@ fn each_in_tar(
     padding_max: u64,
     visit: &mut Visit<'_>,
 ) -> Result<(), StoreError> {
-    let (mut number, mut padding_left) = (0, padding_max);
+    let mut number = 0;
+    let mut padding_left = padding_max;
     let too_padded = || {
         invalid(format!(
             "more than {padding_max} bytes follow the end of its tar archive"
@@ -213,7 +214,8 @@ fn each_in_zip(source: &mut (impl Read + Seek), visit: &mut Visit<'_>) -> Result
         }
         let rest = left.checked_sub(entry.compressed_size());
         left = rest.ok_or_else(|| invalid("its entries overlap"))?;
-        let (bytes, is_link) = (entry.size(), entry.is_symlink());
+        let bytes = entry.size();
+        let is_link = entry.is_symlink();
         let content = entry.with_reader(files.reader_mut(), ZipReadOptions::new());
         let content = &mut content.map_err(invalid)?;
         let kind = if is_link {

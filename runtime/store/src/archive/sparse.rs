@@ -36,7 +36,10 @@ pub(super) struct Expanded<R> {
 impl Sparse {
     /// Returns `None` for an ordinary file.
     pub(super) fn of(entry: &mut tar::Entry<'_, impl Read>) -> io::Result<Option<Self>> {
-        let (mut name, mut bytes, mut map, mut is_map_in_data) = (None, None, Vec::new(), false);
+        let mut name = None;
+        let mut bytes = None;
+        let mut map = Vec::new();
+        let mut is_map_in_data = false;
         // Binary values of other attributes may not parse.
         for attribute in entry.pax_extensions()?.into_iter().flatten().flatten() {
             let value = attribute.value_bytes();
@@ -76,7 +79,8 @@ impl<R: Read> Expanded<R> {
         let (pairs, []) = map.as_chunks::<2>() else {
             return Err(invalid_map());
         };
-        let (mut ranges, mut end) = (VecDeque::new(), 0);
+        let mut ranges = VecDeque::new();
+        let mut end = 0;
         for [offset, length] in pairs.iter().copied() {
             let next = offset.checked_add(length);
             let next = next.filter(|next| offset >= end && *next <= self.sparse.bytes);

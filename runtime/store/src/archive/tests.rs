@@ -264,7 +264,8 @@ fn sparse_files_are_expanded() {
 
 #[test]
 fn limits_count_unpacked_bytes() {
-    let (most, more) = ("x".repeat(40_000), "x".repeat(40_001));
+    let most = "x".repeat(40_000);
+    let more = "x".repeat(40_001);
     let three = [(FILE, "a", &*most), (FILE, "b", &most), (FILE, ".c", &most)];
     for bytes in [gzip(&tar(&three)), zip(&three)] {
         check_rejected(&bytes, "total more than 100000 bytes");

@@ -209,7 +209,8 @@ impl Resolver<'_> {
     fn resolve(&mut self, link: &[u8]) -> Result<Result<Vec<u8>, &'static str>, StoreError> {
         let nodes = self.nodes;
         let mut pending: Vec<&[u8]> = parts(link).rev().collect();
-        let (mut at, mut links) = (Vec::new(), 0);
+        let mut at = Vec::new();
+        let mut links = 0;
         while let Some(part) = pending.pop() {
             self.step()?;
             if part == b".." {

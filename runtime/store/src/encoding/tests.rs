@@ -157,7 +157,8 @@ const fn first_format(event: &JobEvent) -> u8 {
 }
 
 fn check_golden_frames(format: u8) {
-    let (folder, mut bodies) = (golden_folder(format), Vec::new());
+    let folder = golden_folder(format);
+    let mut bodies = Vec::new();
     let is_in_format = |event: &JobEvent| format >= first_format(event);
     for event in samples::events().into_iter().filter(is_in_format) {
         let path = folder.join(format!("{}.frame", event.kind()));
@@ -206,7 +207,8 @@ fn all_samples_fit_one_frame() {
 /// The golden frames have neither: a version and a review say it only where there is something to say.
 #[test]
 fn a_change_and_what_it_was_merged_with_are_kept() {
-    let (owner, by) = (samples::reader(0), samples::reader(1));
+    let owner = samples::reader(0);
+    let by = samples::reader(1);
     let mut version = ArtifactVersion::clone(&samples::version(owner, 2));
     let base = version.parent.expect("there is a version before");
     version.change = Some(Box::new(Change { owner, base, by }));

@@ -25,7 +25,8 @@ impl JobFold {
     /// Returns the row of the ledger entry at a position, if there is one and the job was submitted.
     pub fn call(&self, position: usize) -> Option<CallRow> {
         let entry = self.state.calls.entries().get(position)?;
-        let (facts, spec) = (self.calls.get(position)?, self.state.spec.as_ref()?);
+        let facts = self.calls.get(position)?;
+        let spec = self.state.spec.as_ref()?;
         Some(CallRow {
             call_id: entry.call_id,
             job_id: self.state.job_id,
@@ -88,9 +89,11 @@ impl JobFold {
             }
         }
         for &position in self.state.calls.changed() {
-            let (facts, current) = (&mut self.calls[position], stage(&entries[position]));
+            let facts = &mut self.calls[position];
+            let current = stage(&entries[position]);
             if facts.stage != current {
-                (facts.stage, facts.updated_at) = (current, at);
+                facts.stage = current;
+                facts.updated_at = at;
             }
             delta.calls.insert(position);
         }

@@ -112,7 +112,8 @@ fn a_task_ends_once() {
 
 #[test]
 fn a_task_whose_tokens_were_not_all_counted_is_marked() {
-    let (counted, guessed) = (samples::reader(0), samples::reader(1));
+    let counted = samples::reader(0);
+    let guessed = samples::reader(1);
     let recorded = |task_id: TaskId, kind: StepKind| JobEvent::StepRecorded {
         task_id,
         step: samples::step(task_id, 0, kind),

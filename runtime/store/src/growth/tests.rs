@@ -8,7 +8,8 @@ fn frames_beyond_the_bound_are_left_to_the_journal() {
     let growth = Growth::default();
     growth.begin();
     let note = |number, seq, bytes| {
-        let (job_id, at) = (JobId::new(1, number), Timestamp(seq));
+        let job_id = JobId::new(1, number);
+        let at = Timestamp(seq);
         let events = Arc::from([JobEvent::JobCancelled { wall_ms: seq }]);
         let header = FrameHeader {
             job_id,

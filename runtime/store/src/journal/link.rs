@@ -101,7 +101,9 @@ impl Link {
             return flaw("the frame differs from the last acknowledged frame");
         }
         let events = decode_events(&raw.body).map_err(WalkError::Store)?;
-        (self.seq, self.prev, self.epoch) = (seq + 1, raw.hash, epoch);
+        self.seq = seq + 1;
+        self.prev = raw.hash;
+        self.epoch = epoch;
         Ok(Frame {
             job_id,
             seq,

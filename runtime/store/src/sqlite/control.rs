@@ -127,7 +127,7 @@ impl ControlDb {
         rows_max: usize,
     ) -> Result<Vec<AuditEntry>, StoreError> {
         let reading = self.run(move |open| {
-            let read = trail::list(&open.conn, tenant.as_ref(), (before, rows_max));
+            let read = trail::list(&open.conn, tenant.as_ref(), before, rows_max);
             read.map_err(read_failure)
         });
         reading.await
@@ -158,7 +158,8 @@ impl ControlDb {
         &self,
         work: impl FnOnce(&mut Open) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let (dir, open) = (self.dir.clone(), Arc::clone(&self.open));
+        let dir = self.dir.clone();
+        let open = Arc::clone(&self.open);
         let working = tokio::task::spawn_blocking(move || {
             let mut open = open.lock().unwrap_or_else(PoisonError::into_inner);
             if open.file.is_gone() {
@@ -229,7 +230,7 @@ impl ControlStore for ControlDb {
         name: String,
         version: u64,
     ) -> BoxFuture<'_, Result<bool, StoreError>> {
-        Box::pin(self.run(move |open| open.remove((space, &name), version, None)))
+        Box::pin(self.run(move |open| open.remove(space, &name, version, None)))
     }
 
     fn record(
@@ -240,7 +241,7 @@ impl ControlStore for ControlDb {
         Box::pin(self.run(move |open| match change {
             Some(ControlChange::Swap(space, row)) => open.swap(space, row, Some(&entry)),
             Some(ControlChange::Remove(space, name, version)) => {
-                open.remove((space, &name), version, Some(&entry))
+                open.remove(space, &name, version, Some(&entry))
             }
             None => open.write(0, Some(&entry), |_| Ok(1)),
         }))
@@ -347,7 +348,8 @@ impl Open {
 
     fn remove(
         &mut self,
-        (space, name): (ControlSpace, &str),
+        space: ControlSpace,
+        name: &str,
         version: u64,
         entry: Option<&AuditEntry>,
     ) -> Result<bool, StoreError> {

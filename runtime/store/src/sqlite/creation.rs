@@ -27,7 +27,8 @@ pub(crate) fn create(
     file: &str,
     set_up: impl FnOnce(&mut Connection) -> rusqlite::Result<()>,
 ) -> Result<(), StoreError> {
-    let (path, draft) = (dir.join(file), dir.join(format!("{file}.new")));
+    let path = dir.join(file);
+    let draft = dir.join(format!("{file}.new"));
     let failed = |error: io::Error| io_failure(&path, &error);
     // A link counts as well, wherever it leads.
     if fs::symlink_metadata(&path).is_ok() {

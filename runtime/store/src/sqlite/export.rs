@@ -59,7 +59,8 @@ fn page(reader: &Reader, job_id: JobId, from_seq: u64) -> Result<Exported, Store
     let tx = reader.begin()?;
     let lease = leases::load(&tx, job_id)?.ok_or(StoreError::NoJob { job_id })?;
     let mut reading = Reading::new(Arc::clone(&reader.folder));
-    let (mut frames, mut bytes) = (Vec::new(), 0);
+    let mut frames = Vec::new();
+    let mut bytes = 0;
     let walked = frames::walk_raw(&tx, &lease, from_seq, |frame, raw| {
         let mut blobs = Vec::new();
         reading.forget_links();

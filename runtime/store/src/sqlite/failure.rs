@@ -21,7 +21,8 @@ pub(crate) struct Health {
 impl Health {
     /// Stops the store. Only the first failure is kept, because the later ones follow from it.
     pub(crate) fn stop(&self, failure: StoreError) {
-        let (detail, code) = (failure.to_string(), failure.code());
+        let detail = failure.to_string();
+        let code = failure.code();
         if self.first_failure.set(failure).is_ok() {
             tracing::error!(
                 code = code.id,

@@ -51,7 +51,7 @@ impl KnowledgeDb {
         let conn = tables::open(&claim.path, &options).map_err(meaning)?;
         let health = Arc::new(Health::default());
         let file = OpenFile::of(&claim.path, KNOWLEDGE_FILE).map_err(meaning)?;
-        let (writer, handle) = Writer::new((conn, file), options, Arc::clone(&health));
+        let (writer, handle) = Writer::new(conn, file, options, Arc::clone(&health));
         let path = claim.path.join(KNOWLEDGE_FILE);
         let thread = std::thread::Builder::new()
             .name("anthill-knowledge-writer".to_owned())
@@ -104,7 +104,8 @@ impl KnowledgeDb {
         &self,
         read: impl FnOnce(&Connection) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, KnowledgeError> {
-        let (path, reader) = (self.path.clone(), Arc::clone(&self.reader));
+        let path = self.path.clone();
+        let reader = Arc::clone(&self.reader);
         let reading = tokio::task::spawn_blocking(move || {
             let mut reader = reader.lock().unwrap_or_else(PoisonError::into_inner);
             let open = match reader.take() {

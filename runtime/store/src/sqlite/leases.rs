@@ -142,7 +142,8 @@ pub(crate) fn bytes(conn: &Connection, job_no: i64) -> rusqlite::Result<u64> {
 pub(crate) fn update(
     conn: &Connection,
     lease: &LeaseRow,
-    (before, bytes): ((u64, u64), u64),
+    before: (u64, u64),
+    bytes: u64,
 ) -> rusqlite::Result<bool> {
     let sql = "UPDATE leases SET holder = ?2, epoch = ?3, last_seq = ?4, head = ?5, seal = ?6,
                bytes = bytes + ?9

@@ -288,7 +288,8 @@ impl Inbox {
             return None;
         }
         let jobs: Vec<JobId> = std::mem::take(&mut state.pending).into_iter().collect();
-        (state.working, state.frames) = (jobs.clone(), 0);
+        state.working.clone_from(&jobs);
+        state.frames = 0;
         state.memos[1] = std::mem::take(&mut state.memos[0]);
         let scrubs = std::mem::take(&mut state.scrubs);
         state.due_scrubs.extend(scrubs);
@@ -450,17 +451,17 @@ impl Projector {
     ///
     /// Many jobs share a transaction: a commit writes a page of every table and index, however little has changed.
     fn project(&mut self, jobs: &[JobId]) -> rusqlite::Result<Vec<JobId>> {
-        let (mut given_up, mut left, mut fresh) = (Vec::new(), jobs, self.inbox.take_fresh());
+        let mut given_up = Vec::new();
+        let mut left = jobs;
+        let mut fresh = self.inbox.take_fresh();
         while !left.is_empty() {
-            let (journal, views) = (
-                self.journal.unchecked_transaction()?,
-                self.views.unchecked_transaction()?,
-            );
+            let journal = self.journal.unchecked_transaction()?;
+            let views = self.views.unchecked_transaction()?;
             let mut frames = 0;
             while let Some((&job_id, rest)) = left.split_first().filter(|_| frames < ROUND_FRAMES_MAX) {
-                let job = (job_id, fresh.remove(&job_id).unwrap_or_default());
+                let appended = fresh.remove(&job_id).unwrap_or_default();
                 let mut fold = self.kept.remove(&job_id).map(|(fold, _)| fold);
-                let projected = project_job((&journal, &views), job, (&mut fold, &mut frames))?;
+                let projected = project_job(&journal, &views, job_id, appended, &mut fold, &mut frames)?;
                 self.kept
                     .extend(fold.map(|fold| (job_id, (fold, self.clock.mono()))));
                 match projected {
@@ -493,9 +494,12 @@ impl Projector {
 
 /// Projects frames of a job, and adds the number of folded frames to `frames`. Returns whether more frames remain.
 fn project_job(
-    (journal, views): (&Connection, &Connection),
-    (job_id, fresh): (JobId, Vec<Appended>),
-    (fold, frames): (&mut Option<JobFold>, &mut u64),
+    journal: &Connection,
+    views: &Connection,
+    job_id: JobId,
+    fresh: Vec<Appended>,
+    fold: &mut Option<JobFold>,
+    frames: &mut u64,
 ) -> rusqlite::Result<Result<bool, StoreError>> {
     let kept = fold.take();
     let lease = match leases::load(journal, job_id) {
@@ -531,7 +535,7 @@ fn project_job(
     if round.frames > 0 {
         // It is outside of the seal, and a damaged one must not keep the job from its tables.
         let bytes = leases::bytes(journal, lease.job_no).unwrap_or_default();
-        views::write(views, (job_id, bytes), &round.fold, &round.delta)?;
+        views::write(views, job_id, bytes, &round.fold, &round.delta)?;
         ::metrics::counter!(metrics::PROJECTED).increment(round.frames);
     }
     *frames += round.fold.seq() - first_seq;
@@ -587,7 +591,8 @@ impl Round {
     }
 
     fn take(&mut self, frame: anthill_contracts::job::event::Frame) -> ControlFlow<()> {
-        let (seq, hash) = (frame.seq, frame.hash);
+        let seq = frame.seq;
+        let hash = frame.hash;
         self.fold.apply(frame, &mut self.delta);
         match self.cursor {
             Some(cursor) if seq < cursor.seq => self.delta = Delta::default(),

@@ -370,7 +370,7 @@ impl Reader {
         let listed = self.of_job(
             job_id,
             Tables::Doubtful,
-            |views| views::costs(views, (job_id, since)),
+            |views| views::costs(views, job_id, since),
             |Folded { fold, delta }| {
                 let hours = delta.hours.range(since..);
                 let costs =

@@ -192,7 +192,9 @@ pub(crate) fn open_views_to_read(dir: &Path) -> rusqlite::Result<Connection> {
 /// whether all of the log could be copied; a reader that still looks at an older state holds a part of it back.
 pub(crate) fn checkpoint(conn: &Connection, mode: &str) -> rusqlite::Result<bool> {
     conn.query_row(&format!("PRAGMA wal_checkpoint({mode})"), [], |row| {
-        let (is_held, pages, copied): (bool, i64, i64) = (row.get(0)?, row.get(1)?, row.get(2)?);
+        let is_held: bool = row.get(0)?;
+        let pages: i64 = row.get(1)?;
+        let copied: i64 = row.get(2)?;
         Ok(!is_held && pages == copied)
     })
 }

@@ -287,7 +287,8 @@ impl Sweep {
         while let Some(row) = rows.next().map_err(read_failure)? {
             let key: i64 = row.get(0).map_err(read_failure)?;
             if count == PIECE_ROWS || page.bytes >= PIECE_BYTES {
-                (page.keys.end, page.is_last) = (key, false);
+                page.keys.end = key;
+                page.is_last = false;
                 break;
             }
             count += 1;
@@ -313,7 +314,8 @@ impl Sweep {
                    LEFT JOIN blobs ON blobs.digest = released.digest ORDER BY released.digest";
         let mut statement = self.conn.prepare_cached(sql)?;
         let mut rows = statement.query([])?;
-        let (mut bodies, mut bytes) = (Vec::new(), 0);
+        let mut bodies = Vec::new();
+        let mut bytes = 0;
         while let Some(row) = rows.next()? {
             bodies.push((Digest::from_bytes(row.get(0)?), row.get(1)?));
             bytes += row.get::<_, u64>(2)?;

@@ -88,7 +88,7 @@ async fn it_passes_the_suite() {
 }
 
 /// A frame with some events.
-fn frame(job_id: JobId, (epoch, seq): (u64, u64), events: Vec<JobEvent>) -> Append {
+fn frame(job_id: JobId, epoch: u64, seq: u64, events: Vec<JobEvent>) -> Append {
     Append {
         job_id,
         epoch,

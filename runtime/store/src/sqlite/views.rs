@@ -133,7 +133,7 @@ pub(crate) fn are_known(conn: &Connection) -> bool {
 
 /// Forgets a job, within the caller's transaction: without its cursor the rest would never be found again.
 pub(crate) fn forget(conn: &Connection, job_id: JobId) -> rusqlite::Result<()> {
-    for (hour, tenant, old) in costs(conn, (job_id, Timestamp(0)))? {
+    for (hour, tenant, old) in costs(conn, job_id, Timestamp(0))? {
         change_total(conn, hour, &tenant, old, Costs::default())?;
     }
     for table in TABLES {
@@ -171,11 +171,12 @@ pub(crate) fn cursor(conn: &Connection, job_id: JobId) -> rusqlite::Result<Optio
 /// Writes what some frames changed of a job, the cursor with it, and how many bytes the job takes by now.
 pub(crate) fn write(
     conn: &Connection,
-    (job_id, bytes): (JobId, u64),
+    job_id: JobId,
+    bytes: u64,
     fold: &JobFold,
     delta: &Delta,
 ) -> rusqlite::Result<()> {
-    write_job(conn, (job_id, bytes), fold)?;
+    write_job(conn, job_id, bytes, fold)?;
     if delta.has_new_plan {
         let mut statement = conn.prepare_cached("INSERT OR REPLACE INTO plans VALUES (?1, ?2)")?;
         statement.execute(params![job_id.as_bytes(), json(&fold.plan())?])?;
@@ -185,21 +186,27 @@ pub(crate) fn write(
         put(
             conn,
             "INSERT OR REPLACE INTO tasks VALUES (?1, ?2, ?3)",
-            (job_id, *position as u64, row),
+            job_id,
+            *position as u64,
+            &row,
         )?;
     }
     for (position, step) in &delta.steps {
         put(
             conn,
             "INSERT OR REPLACE INTO steps VALUES (?1, ?2, ?3)",
-            (job_id, *position, json(step)?),
+            job_id,
+            *position,
+            &json(step)?,
         )?;
     }
     for (position, artifact) in &delta.artifacts {
         put(
             conn,
             "INSERT OR REPLACE INTO artifacts VALUES (?1, ?2, ?3)",
-            (job_id, *position, json(artifact)?),
+            job_id,
+            *position,
+            &json(artifact)?,
         )?;
     }
     for entry in &delta.reviews {
@@ -218,12 +225,12 @@ pub(crate) fn write(
         write_memo(conn, entry)?;
     }
     for hour in &delta.hours {
-        write_spending(conn, (job_id, *hour), fold)?;
+        write_spending(conn, job_id, *hour, fold)?;
     }
     Ok(())
 }
 
-fn write_job(conn: &Connection, (job_id, bytes): (JobId, u64), fold: &JobFold) -> rusqlite::Result<()> {
+fn write_job(conn: &Connection, job_id: JobId, bytes: u64, fold: &JobFold) -> rusqlite::Result<()> {
     let mut statement = conn.prepare_cached("INSERT OR REPLACE INTO cursors VALUES (?1, ?2, ?3)")?;
     statement.execute(params![job_id.as_bytes(), fold.seq(), fold.head().as_bytes()])?;
     let Some(job) = fold.job() else { return Ok(()) };
@@ -255,11 +262,7 @@ fn write_memo(conn: &Connection, entry: &MemoEntry) -> rusqlite::Result<()> {
     Ok(())
 }
 
-fn write_spending(
-    conn: &Connection,
-    (job_id, hour): (JobId, Timestamp),
-    fold: &JobFold,
-) -> rusqlite::Result<()> {
+fn write_spending(conn: &Connection, job_id: JobId, hour: Timestamp, fold: &JobFold) -> rusqlite::Result<()> {
     let Some(tenant) = fold.tenant() else {
         return Ok(());
     };
@@ -302,7 +305,7 @@ fn change_total(
     Ok(())
 }
 
-fn put(conn: &Connection, sql: &str, (job_id, position, row): (JobId, u64, String)) -> rusqlite::Result<()> {
+fn put(conn: &Connection, sql: &str, job_id: JobId, position: u64, row: &str) -> rusqlite::Result<()> {
     conn.prepare_cached(sql)?
         .execute(params![job_id.as_bytes(), position, row])?;
     Ok(())
@@ -471,7 +474,8 @@ pub(crate) fn spent(
 /// What a job has cost since the start of an hour.
 pub(crate) fn costs(
     conn: &Connection,
-    (job_id, since): (JobId, Timestamp),
+    job_id: JobId,
+    since: Timestamp,
 ) -> rusqlite::Result<Vec<HourlyCosts>> {
     let sql = "SELECT tenant, costs, hour FROM spending WHERE job_id = ?1 AND hour >= ?2";
     let mut statement = conn.prepare_cached(sql)?;

@@ -182,7 +182,8 @@ impl WriterHandle {
         &self,
         work: Work,
     ) -> Result<impl Future<Output = Answer> + Send + 'static, StoreError> {
-        let (reply, health) = (self.queue(work)?, Arc::clone(&self.health));
+        let reply = self.queue(work)?;
+        let health = Arc::clone(&self.health);
         Ok(async move { reply.await.unwrap_or_else(|_| Err(health.gone())) })
     }
 
@@ -455,7 +456,7 @@ impl Writer {
             .transaction_with_behavior(behavior)
             .map_err(|error| write_failure(&error))?;
         let mut gate = AckGate::default();
-        let mut group = group::Group::new(&tx, (&mut self.heads, &mut self.has_removed));
+        let mut group = group::Group::new(&tx, &mut self.heads, &mut self.has_removed);
         for work in works {
             gate.hold(group.take(work)?);
         }

@@ -55,7 +55,7 @@ impl FileStore for DirectoryFiles {
         self.on_disk(move |folder| {
             let place = folder.bundles.place(&tenant, body.digest());
             let put = || folder.bundles.keep(&tenant, &body);
-            folder.keep(&tenant, (&place, body.bytes().len() as u64), bytes_max, put)
+            folder.keep(&tenant, &place, body.bytes().len() as u64, bytes_max, put)
         })
     }
 
@@ -133,7 +133,8 @@ impl UploadFolder {
     }
 
     fn remove_unused(&self, file: &StoredFile) -> Result<bool, StoreError> {
-        let (path, draft) = (self.path(&file.key), Draft(self.next_unfinished()?));
+        let path = self.path(&file.key);
+        let draft = Draft(self.next_unfinished()?);
         let finding = FINDING.lock().unwrap_or_else(PoisonError::into_inner);
         if used_at(&path) != Some(file.used_at) {
             return Ok(false);

@@ -54,7 +54,8 @@ impl Bed {
 
     /// Every file below the data directory.
     fn left(&self) -> Vec<String> {
-        let (mut folders, mut files) = (vec![self.folder.path().to_owned()], Vec::new());
+        let mut folders = vec![self.folder.path().to_owned()];
+        let mut files = Vec::new();
         while let Some(folder) = folders.pop() {
             for entry in fs::read_dir(&folder).expect("it is read") {
                 let path = entry.expect("an entry").path();
@@ -135,7 +136,8 @@ fn no_mode_of_an_archive_counts() {
 #[test]
 fn the_same_documents_have_the_same_name() {
     let bed = bed();
-    let (one, other): (Raw<'_>, Raw<'_>) = ((FILE, "a", b"1"), (FILE, "b/c", b"2"));
+    let one: Raw<'_> = (FILE, "a", b"1");
+    let other: Raw<'_> = (FILE, "b/c", b"2");
     let first = bed.take(&archive(&[one, other])).expect("it is taken in");
     let again = bed.take(&archive(&[(FOLDER, "b", b""), other, one]));
     assert_eq!(again, Ok(first.clone()));

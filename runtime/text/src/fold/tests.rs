@@ -26,7 +26,8 @@ fn forms_fold_together() {
 
 #[test]
 fn accents_are_put_in_order_within_a_bound() {
-    let (one, other) = (Folded::of("a\u{323}\u{302}"), Folded::of("a\u{302}\u{323}"));
+    let one = Folded::of("a\u{323}\u{302}");
+    let other = Folded::of("a\u{302}\u{323}");
     assert_eq!(one.text(), other.text());
     let many = format!("a{}", "\u{302}\u{323}".repeat(10_000));
     assert_eq!(Folded::of(&many).len(), 20_001);

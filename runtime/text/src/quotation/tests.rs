@@ -337,7 +337,8 @@ fn work_grows_with_the_text() {
         ("a a", format!("{many}b")),
     ];
     for (repeated, quote) in hostile {
-        let (once, twice) = (work(repeated, &quote, 20_000), work(repeated, &quote, 40_000));
+        let once = work(repeated, &quote, 20_000);
+        let twice = work(repeated, &quote, 40_000);
         assert!(twice * 2 <= once * 5, "{repeated:?}: {once}, then {twice}");
         let bytes = (repeated.len() * 40_000 + quote.len()) as u64;
         assert!(

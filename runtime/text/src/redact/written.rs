@@ -126,7 +126,8 @@ fn unicode(text: &[u8]) -> Option<char> {
         [b'\\', b'u', digits @ ..] => u16::try_from(number(digits.get(..4)?, 16)?).ok(),
         _ => None,
     };
-    let (first, second) = (unit(text)?, text.get(6..).and_then(unit));
+    let first = unit(text)?;
+    let second = text.get(6..).and_then(unit);
     char::decode_utf16(std::iter::once(first).chain(second))
         .next()?
         .ok()

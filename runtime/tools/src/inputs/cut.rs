@@ -256,7 +256,8 @@ fn values_segments(text: &str, mut cutter: Cutter<'_>) -> Vec<Piece> {
         cutter.offer(Mark::Line(cell.end));
         cutter.start_row(cell.end);
     }
-    let (mut cells, mut column) = (cells().peekable(), 0);
+    let mut cells = cells().peekable();
+    let mut column = 0;
     let mut resume = Resume::new(delimiter);
     let with_position = |range: Range| {
         while let Some(cell) = cells.next_if(|cell| cell.end <= range.1) {

@@ -20,7 +20,8 @@ pub(super) fn name<R: Read>(
         };
         Point::of(part, text(*start).take(offset - start + 1), edge)
     };
-    let (first, last) = (point(place.start, Edge::First)?, point(last_byte, Edge::Last)?);
+    let first = point(place.start, Edge::First)?;
+    let last = point(last_byte, Edge::Last)?;
     Ok(match (first, last) {
         (Some(first), Some(last)) => Some(first.until(&last)),
         (first, last) => first.or(last).map(|point| point.name()),
@@ -88,7 +89,8 @@ impl<'a> Point<'a> {
 
 /// Counts the rows above the last byte of a table's text, and the cells to its left.
 fn cells_before(text: impl Read, edge: Edge) -> io::Result<(usize, usize)> {
-    let (mut rows, mut line) = (0, Vec::new());
+    let mut rows = 0;
+    let mut line = Vec::new();
     for (number, next) in BufReader::new(text).split(b'\n').enumerate() {
         (rows, line) = (number, next?);
     }

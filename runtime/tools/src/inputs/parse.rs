@@ -133,7 +133,7 @@ fn parse_as(format: Format, text: &str, context: &Context, page: &mut Page) -> O
                 Some(Inside::Listing(fences)) => fences.clone(),
                 _ => markdown::Fences::default(),
             };
-            markdown::parse(text, (context.place, &fences), page);
+            markdown::parse(text, context.place, &fences, page);
         }
         Format::Html | Format::Component | Format::Xml => {
             let dialect = match format {

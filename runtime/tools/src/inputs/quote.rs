@@ -41,10 +41,10 @@ pub(super) struct Searched {
 impl Searched {
     /// Prepares a text with its passages.
     pub(super) fn new(text: &str, renderings: Vec<Rendering>) -> Self {
-        Self::from((0, text.to_owned()), renderings, Vec::new())
+        Self::from(0, text.to_owned(), renderings, Vec::new())
     }
 
-    fn from((begin, text): (usize, String), renderings: Vec<Rendering>, cuts: Vec<usize>) -> Self {
+    fn from(begin: usize, text: String, renderings: Vec<Rendering>, cuts: Vec<usize>) -> Self {
         let mut folded = Folded::default();
         let mut starts = Vec::with_capacity(renderings.len());
         let mut next = 0;
@@ -105,7 +105,7 @@ impl Searched {
         self.text.drain(..cut);
         self.text.push_str(text);
         self.cuts.push(end);
-        Self::from((self.begin + cut, self.text), self.renderings, self.cuts)
+        Self::from(self.begin + cut, self.text, self.renderings, self.cuts)
     }
 
     /// The words that stand in a range of the whole.

@@ -152,7 +152,8 @@ impl Rendering {
     /// Cuts the text into pieces that are no longer than a passage may be, at the ends of sentences where it can.
     pub(super) fn pieces(&self) -> Vec<(&str, Range)> {
         let mut pieces = Vec::new();
-        let (mut rest, mut first) = (self.text.as_str(), 0);
+        let mut rest = self.text.as_str();
+        let mut first = 0;
         while !rest.is_empty() {
             let cut = piece_end(rest);
             let (piece, after) = rest.split_at(cut);

@@ -146,7 +146,7 @@ impl Roots {
         let local = Some(root.base.as_path()).filter(|_| !self.is_upload());
         let rules = local.map(IgnoreRules::around).unwrap_or_default();
         let tracked = local.map(tracked).unwrap_or_default();
-        let seen = scan(&root.base, &Seen::default(), (&rules, &tracked), &takes).map_err(|problem| {
+        let seen = scan(&root.base, &Seen::default(), &rules, &tracked, &takes).map_err(|problem| {
             unreadable(
                 &root.name,
                 &format!("{problem}; leave files out with `exclude` or `{IGNORE_FILE}`"),
@@ -307,7 +307,8 @@ impl Root {
         let mut linked = Vec::new();
         let filter = self.filter.clone();
         let base = self.base.clone();
-        let (left_out, left) = (Arc::clone(own), Arc::new(Mutex::new(Vec::new())));
+        let left_out = Arc::clone(own);
+        let left = Arc::new(Mutex::new(Vec::new()));
         let leaving = Arc::clone(&left);
         let walk = WalkBuilder::new(start)
             .standard_filters(false)

@@ -112,7 +112,8 @@ pub(super) fn scan_extracted(
     chunk: usize,
     extraction: &Extraction,
 ) -> io::Result<Verdict> {
-    let (original, extracted) = (Digest::of(&file), extraction.extractor.extract(path, &file));
+    let original = Digest::of(&file);
+    let extracted = extraction.extractor.extract(path, &file);
     drop(file);
     let scanned = extracted.and_then(|extracted| {
         let scan = cut_up(extracted.text.as_bytes(), Encoding::Utf8, chunk, |_| {
@@ -129,7 +130,8 @@ pub(super) fn scan_extracted(
     };
     scan.gaps = Gaps::of(&extracted.text);
     let spooled = extraction.store(&extracted)?;
-    (scan.digest, scan.spooled) = (spooled.with_file(original), Some(spooled));
+    scan.digest = spooled.with_file(original);
+    scan.spooled = Some(spooled);
     Ok(Verdict::Document(Arc::new(scan)))
 }
 

@@ -83,7 +83,8 @@ fn wide(bytes: &[u8]) -> Option<Encoding> {
             .filter(|byte| **byte == 0)
             .count()
     };
-    let (high, low) = (zeros(0), zeros(1));
+    let high = zeros(0);
+    let low = zeros(1);
     let pairs = head.len() / 2;
     let is_mostly = |zeros: usize, others: usize| pairs >= 4 && zeros * 10 >= pairs * 7 && others == 0;
     if !bytes.len().is_multiple_of(2) {
@@ -193,7 +194,8 @@ fn reads_well(bytes: &[u8], encoding: Encoding) -> bool {
 
 /// Whether it is rather UTF-8 that was damaged: letters of several bytes stand in it, and hardly less than what is none.
 fn is_damaged_utf8(bytes: &[u8]) -> bool {
-    let (mut letters, mut strays) = (0_usize, 0_usize);
+    let mut letters = 0_usize;
+    let mut strays = 0_usize;
     for chunk in bytes.utf8_chunks() {
         letters += chunk.valid().chars().filter(|letter| !letter.is_ascii()).count();
         strays += usize::from(!chunk.invalid().is_empty());

@@ -105,7 +105,8 @@ impl Spread {
             let next = self.segments.partition_point(|(start, _)| *start <= at);
             &self.segments[next.saturating_sub(1)]
         };
-        let ((first, begin), (last, until)) = (holding(start), holding(end - 1));
+        let (first, begin) = holding(start);
+        let (last, until) = holding(end - 1);
         Place {
             start: begin.start(start - first),
             end: until.end(end - last),

@@ -382,7 +382,8 @@ fn a_large_file_is_listed_and_read_in_bounded_memory() {
     let before = resident_kib();
     std::thread::scope(|scope| {
         for reader in 0..8 {
-            let (all, sources) = (&all, &folder.sources);
+            let all = &all;
+            let sources = &folder.sources;
             scope.spawn(move || {
                 for slice in all.iter().skip(reader).step_by(8) {
                     let passages = sources.read(slice).expect("it can be read");
@@ -411,7 +412,8 @@ fn chunks_keep_to_their_bounds() {
         };
         limits.chunk() as u64
     };
-    let (least, most) = (SourceLimits::CHUNK_BYTES_MIN, SourceLimits::CHUNK_BYTES_MAX);
+    let least = SourceLimits::CHUNK_BYTES_MIN;
+    let most = SourceLimits::CHUNK_BYTES_MAX;
     assert_eq!([most - 1, most, most + 1].map(chunk), [most - 1, most, most]);
     assert_eq!([least - 1, least].map(chunk), [least; 2]);
 }

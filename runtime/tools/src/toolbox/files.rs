@@ -121,7 +121,9 @@ impl Work for ReadFile {
 
 impl ReadFile {
     fn show(&self, document: &Document, shown: &Shown, passages: Vec<Passage>) -> ToolOutput {
-        let (start, end, all) = (shown.start, shown.end, document.bytes);
+        let start = shown.start;
+        let end = shown.end;
+        let all = document.bytes;
         // A range that starts below a table's header needs it.
         let header = passages.first().and_then(|first| first.structure.header.as_ref());
         let header = header.map_or_else(String::new, |header| format!("[table header: {header}]\n"));

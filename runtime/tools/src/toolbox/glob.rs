@@ -32,7 +32,8 @@ impl Work for Glob {
         let listing = view.listing().map_err(|error| error.to_string())?;
         let documents = select(&listing, &self.path, &self.pattern)?;
         let mut output = Capped::default();
-        let (found, all) = (documents.len(), listing.documents.len());
+        let found = documents.len();
+        let all = listing.documents.len();
         output.push(&format!("{found} of {all} documents match\n"));
         for document in documents {
             output.push(&format!("{}\n", name::shown(&document.path)));

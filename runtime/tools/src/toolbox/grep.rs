@@ -135,7 +135,8 @@ impl Grep {
 impl Matches<'_> {
     /// Adds the matches in a document. Breaks once the limit is exceeded or the output is full.
     fn search(&mut self, sources: &dyn Sources, document: &Document) -> Result<ControlFlow<()>, String> {
-        let (path, context) = (name::shown(&document.path), self.arguments.context);
+        let path = name::shown(&document.path);
+        let context = self.arguments.context;
         let mut before = VecDeque::new();
         let mut after = 0;
         each_line(sources, document, |line| {
@@ -188,7 +189,8 @@ fn each_line(
     document: &Document,
     mut visit: impl FnMut(Line<'_>) -> ControlFlow<()>,
 ) -> Result<ControlFlow<()>, String> {
-    let (mut offset, mut number) = (0, 1);
+    let mut offset = 0;
+    let mut number = 1;
     while offset < document.bytes {
         let block = read_block(sources, document, offset)?;
         let text = block.text();
@@ -239,10 +241,8 @@ fn excerpt(line: &str, offset: usize) -> String {
     }
     let start = line.floor_char_boundary(offset.saturating_sub(LINE_BYTES_MAX / 4));
     let end = line.floor_char_boundary(start + LINE_BYTES_MAX);
-    let (head, tail) = (
-        if start > 0 { "…" } else { "" },
-        if end < line.len() { "…" } else { "" },
-    );
+    let head = if start > 0 { "…" } else { "" };
+    let tail = if end < line.len() { "…" } else { "" };
     format!("{head}{}{tail}", &line[start..end])
 }
 

@@ -77,8 +77,8 @@ impl OwnToolRunner {
     }
 
     /// Runs one call of a tool.
-    pub(super) async fn run(&self, context: &ToolContext, (tool, call): (&OwnTool, &ToolCall)) -> ToolOutput {
-        let result = self.result(context, (tool, call)).await;
+    pub(super) async fn run(&self, context: &ToolContext, tool: &OwnTool, call: &ToolCall) -> ToolOutput {
+        let result = self.result(context, tool, call).await;
         result.map_or_else(|output| output, ToolOutput::success)
     }
 
@@ -86,9 +86,11 @@ impl OwnToolRunner {
     async fn result(
         &self,
         context: &ToolContext,
-        (tool, call): (&OwnTool, &ToolCall),
+        tool: &OwnTool,
+        call: &ToolCall,
     ) -> Result<String, ToolOutput> {
-        let (name, args) = (&call.tool, &call.args);
+        let name = &call.tool;
+        let args = &call.args;
         if tool.effect.writes() {
             return Err(ToolOutput::failure(format!(
                 "`{name}` writes, so it cannot be called here: only a worker's recorded call may run it"
@@ -105,10 +107,7 @@ impl OwnToolRunner {
                     )
                     .await
                 }
-                ToolRun::Http(page) => {
-                    let asked = (args, context.span);
-                    self.pages.read(page, asked, &self.ports.vault).await
-                }
+                ToolRun::Http(page) => self.pages.read(page, args, context.span, &self.ports.vault).await,
                 ToolRun::Mcp(call) => {
                     let mut patience = Patience::new(call.server.seconds_max);
                     loop {

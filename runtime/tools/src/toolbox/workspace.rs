@@ -85,7 +85,8 @@ impl WorkingCopy {
     }
 
     async fn run(&self, tool: String, arguments: Value) -> Result<Outcome, String> {
-        let (base, files) = (Arc::clone(&self.base), self.files());
+        let base = Arc::clone(&self.base);
+        let files = self.files();
         if tool == BASH {
             return self.shell.run(take(&arguments)?, files).await;
         }

@@ -51,7 +51,7 @@ pub(crate) fn apply(root: &Path, base: &Tree, changes: Changes) -> Result<usize,
                 path,
                 temporary: temporary.clone(),
             });
-            write(&root, &temporary, (path, current.as_ref()), entry)
+            write(&root, &temporary, path, current.as_ref(), entry)
         };
         stage().map_err(|error| NotApplied::Untouched(format!("`{path}`: {error}")))
     });
@@ -106,7 +106,8 @@ fn existing_parent<'a>(root: &Directory, path: &'a str) -> &'a str {
 fn write(
     root: &Directory,
     temporary: &str,
-    (path, current): (&str, Option<&Arc<Entry>>),
+    path: &str,
+    current: Option<&Arc<Entry>>,
     entry: &Entry,
 ) -> io::Result<()> {
     let (parent, name) = root.parent(temporary)?;

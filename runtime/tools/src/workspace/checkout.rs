@@ -37,7 +37,8 @@ impl Checkout {
 
     /// Writes the files that differ from a tree. After an error, the directory is of no further use.
     pub(crate) fn write(mut self, tree: &Tree) -> io::Result<Self> {
-        let (root, changes) = (Directory::open(self.path())?, self.seen.tree.changes_to(tree));
+        let root = Directory::open(self.path())?;
+        let changes = self.seen.tree.changes_to(tree);
         for (path, _) in changes.iter().filter(|(_, entry)| entry.is_none()) {
             root.remove(path)?;
             self.seen.stamps.remove(path);
@@ -55,7 +56,7 @@ impl Checkout {
 
     /// Returns what has changed since the last write.
     pub(crate) fn read(&mut self, rules: &IgnoreRules) -> Result<Changes, String> {
-        let mut seen = scan(self.path(), &self.seen, (rules, &BTreeSet::new()), &|_, _| true)?;
+        let mut seen = scan(self.path(), &self.seen, rules, &BTreeSet::new(), &|_, _| true)?;
         keep_moved(self.path(), &self.seen, &mut seen, rules).map_err(|error| error.to_string())?;
         self.private = seen
             .private

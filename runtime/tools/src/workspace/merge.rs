@@ -9,7 +9,8 @@ use super::tree::{Entry, Kind, Tree, encode};
 
 /// Puts the changes from `base` to `own` on top of `newest`.
 pub(crate) fn rebase(base: &Tree, own: &Tree, newest: &Tree) -> Rebased {
-    let (mut merged, mut conflicts) = (newest.clone(), Vec::new());
+    let mut merged = newest.clone();
+    let mut conflicts = Vec::new();
     let mut changes = Vec::from_iter(base.changes_to(own));
     // A removal may make room for a directory of the same name.
     changes.sort_by_key(|(_, entry)| entry.is_some());

@@ -24,7 +24,8 @@ const DIGITS: &[u8; 85] =
 pub(crate) fn patch(base: &Tree, changes: &Changes) -> Vec<u8> {
     let mut out = Vec::new();
     for (path, new) in changes {
-        let (old, new) = (base.0.get(path).map(|entry| &**entry), new.as_deref());
+        let old = base.0.get(path).map(|entry| &**entry);
+        let new = new.as_deref();
         let written = match old.zip(new) {
             // Git cannot turn a file into a link in one step.
             Some((one, other)) if (one.kind == Kind::Link) != (other.kind == Kind::Link) => {
@@ -38,7 +39,8 @@ pub(crate) fn patch(base: &Tree, changes: &Changes) -> Vec<u8> {
 }
 
 fn file(out: &mut Vec<u8>, path: &str, old: Option<&Entry>, new: Option<&Entry>) -> io::Result<()> {
-    let (from, to) = (quoted("a", path), quoted("b", path));
+    let from = quoted("a", path);
+    let to = quoted("b", path);
     writeln!(out, "diff --git {from} {to}")?;
     match (old.map(mode), new.map(mode)) {
         (None, Some(mode)) => writeln!(out, "new file mode {mode}")?,
@@ -59,10 +61,8 @@ fn file(out: &mut Vec<u8>, path: &str, old: Option<&Entry>, new: Option<&Entry>)
         )?;
         return literal(out, after).and_then(|()| literal(out, before));
     }
-    let (from, to) = (
-        old.map_or("/dev/null", |_| &from),
-        new.map_or("/dev/null", |_| &to),
-    );
+    let from = old.map_or("/dev/null", |_| &from);
+    let to = new.map_or("/dev/null", |_| &to);
     writeln!(out, "--- {from}\n+++ {to}")?;
     hunks(out, before, after)
 }

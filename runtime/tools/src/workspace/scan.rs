@@ -52,7 +52,8 @@ struct Scan<'a> {
 pub(crate) fn scan(
     root: &Path,
     before: &Seen,
-    (rules, tracked): (&IgnoreRules, &BTreeSet<String>),
+    rules: &IgnoreRules,
+    tracked: &BTreeSet<String>,
     takes: &(dyn Fn(&str, FileType) -> bool + Sync),
 ) -> Result<Seen, String> {
     let mut scan = Scan {

@@ -35,7 +35,8 @@ fn read(path: &Path) -> Tree {
     scan(
         path,
         &Seen::default(),
-        (&IgnoreRules::default(), &[].into()),
+        &IgnoreRules::default(),
+        &[].into(),
         &|_, _| true,
     )
     .expect("the directory is read")
@@ -215,7 +216,8 @@ fn a_file_over_the_limit_is_refused_unread() {
     let problem = scan(
         directory.path(),
         &Seen::default(),
-        (&IgnoreRules::default(), &[].into()),
+        &IgnoreRules::default(),
+        &[].into(),
         &|_, _| true,
     )
     .err();
@@ -230,12 +232,14 @@ fn a_directory_that_is_swapped_for_a_link_leads_nowhere() {
     use rustix::fs::{CWD, RenameFlags};
 
     let outside = checkout(&tree(&[("file", "private")]));
-    let (old, new) = (tree(&[("inner/file", "old")]), tree(&[("inner/file", "new")]));
+    let old = tree(&[("inner/file", "old")]);
+    let new = tree(&[("inner/file", "new")]);
     let directory = checkout(&old);
     let [inner, link] = ["inner", "link"].map(|name| directory.path().join(name));
     symlink(outside.path(), &link).expect("a link");
     let is_over = AtomicBool::new(false);
-    let (mut scans, mut leaks) = (0, 0);
+    let mut scans = 0;
+    let mut leaks = 0;
     std::thread::scope(|scope| {
         scope.spawn(|| {
             while !is_over.load(Ordering::Relaxed) {
@@ -246,7 +250,8 @@ fn a_directory_that_is_swapped_for_a_link_leads_nowhere() {
             let seen = scan(
                 directory.path(),
                 &Seen::default(),
-                (&IgnoreRules::default(), &[].into()),
+                &IgnoreRules::default(),
+                &[].into(),
                 &|_, _| true,
             );
             scans += usize::from(seen.is_ok());
@@ -292,7 +297,8 @@ fn applying_merges_later_edits_and_keeps_permissions() {
 
 #[test]
 fn applying_follows_no_link() {
-    let (outside, real) = (checkout(&Tree::default()), checkout(&Tree::default()));
+    let outside = checkout(&Tree::default());
+    let real = checkout(&Tree::default());
     symlink(outside.path(), real.path().join("link")).expect("a link");
     let changes = Tree::default().changes_to(&tree(&[("link/file", "text")]));
     assert!(matches!(

@@ -144,7 +144,9 @@ impl Tree {
 
     /// Returns the whole tree as blobs. They end at paths chosen by hash, so that copies of a changed project share most of them.
     pub(crate) fn packs(&self) -> Vec<Blob> {
-        let (mut packs, mut pack, mut bytes) = (Vec::new(), Changes::new(), 0);
+        let mut packs = Vec::new();
+        let mut pack = Changes::new();
+        let mut bytes = 0;
         for (path, entry) in &self.0 {
             pack.insert(Arc::clone(path), Some(Arc::clone(entry)));
             bytes += entry.bytes.len();
@@ -253,7 +255,8 @@ fn decode(blob: &Blob) -> Result<Changes, Box<dyn std::error::Error>> {
 /// The files as plain text for the tools that read. Nothing is parsed, so there are no passages.
 impl Sources for Tree {
     fn list(&self) -> Result<Listing, SourceError> {
-        let (mut listing, digest) = (Listing::default(), Digest::of(&[]));
+        let mut listing = Listing::default();
+        let digest = Digest::of(&[]);
         for (path, entry) in &self.0 {
             let path = path.to_string();
             match entry.encoding() {

@@ -42,7 +42,8 @@ impl<B: Bugs> Lead<B> {
 
     /// Starts an agent again within the same attempt, with the fallback of its model.
     pub(super) fn fall_back(&mut self, key: AgentKey, from: ModelName, to: ModelName) {
-        let (task_id, critic) = (key.task_id, key.kind == AgentKind::Critic);
+        let task_id = key.task_id;
+        let critic = key.kind == AgentKind::Critic;
         self.phases.let_go(key);
         self.record.release_all(task_id);
         self.record.emit(JobEvent::ModelFellBack {
@@ -65,7 +66,8 @@ impl<B: Bugs> Lead<B> {
 
     /// What an agent is started with; nothing where its task has no node in the plan.
     pub(super) fn agent_plan(&mut self, key: AgentKey) -> Option<AgentPlan> {
-        let (spec, model) = (self.spec_of(key)?, self.model_of(key)?);
+        let spec = self.spec_of(key)?;
+        let model = self.model_of(key)?;
         let task = self.record.job.tasks.get(&key.task_id)?;
         let part = self
             .record

@@ -157,7 +157,7 @@ impl<B: Bugs> Lead<B> {
                 schema: contracts.get(contract).or((contract != TEXT).then_some(&any)),
             };
         }
-        let key = key_of(job, (name, owner), call);
+        let key = key_of(job, name, owner, call);
         let earlier = earlier_change(job, by, key)
             .filter(|_| is_still_made(artifact, call))
             .map(|position| Wanted::EarlierChange { key, position });
@@ -172,14 +172,14 @@ impl<B: Bugs> Lead<B> {
                 ));
             }
             let contract = contract.to_owned();
-            self.record_change((by, key), (name, owner), contract, changed);
+            self.record_change(by, key, name, owner, contract, changed);
         }
         let at_once = Wanted::Artifact {
             name: name.to_owned(),
             after: 0,
             offset: 0,
         };
-        self.record_wait((by, intent), earlier.unwrap_or(at_once), None);
+        self.record_wait(by, intent, earlier.unwrap_or(at_once), None);
         self.end_wait(
             by,
             WaitOutcome {
@@ -193,8 +193,10 @@ impl<B: Bugs> Lead<B> {
 
     fn record_change(
         &mut self,
-        (by, key): (TaskId, ToolCallId),
-        (name, node): (&str, Option<TaskId>),
+        by: TaskId,
+        key: ToolCallId,
+        name: &str,
+        node: Option<TaskId>,
         contract: String,
         text: String,
     ) {
@@ -248,7 +250,7 @@ impl<B: Bugs> Lead<B> {
 }
 
 /// Returns the key that equal changes have in common. An output that its owner has rewritten has none of its earlier changes.
-fn key_of(job: &JobState, (name, owner): (&str, Option<TaskId>), call: &LeadCall) -> ToolCallId {
+fn key_of(job: &JobState, name: &str, owner: Option<TaskId>, call: &LeadCall) -> ToolCallId {
     let change = match call {
         LeadCall::AppendArtifact { text, list, .. } => json!([text, list]).to_string(),
         LeadCall::EditArtifact { old, new, .. } => json!({ old: new }).to_string(),

@@ -66,7 +66,8 @@ impl<'a> Material<'a> {
     /// What the knowledge is asked for an agent, as of a moment; nothing where the agent asks no model.
     pub(super) fn recall_request(&self, key: AgentKey, cut: Cut) -> Option<RecallRequest> {
         let agent = self.described(key)?;
-        let (model, role) = (agent.model(), agent.role()?);
+        let model = agent.model();
+        let role = agent.role()?;
         let task = self.job.tasks.get(&key.task_id);
         let item = task.and_then(|task| task.item.as_ref());
         // The goal and the instructions are the same for every task of a node, so they must not make its tasks look alike.

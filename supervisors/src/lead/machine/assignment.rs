@@ -152,7 +152,7 @@ pub(super) fn author_of(job: &JobState, task_id: TaskId) -> Option<&str> {
 }
 
 /// The work that a `check` node checks again: its dependency's output, of any role.
-pub(super) fn verified_subject(job: &JobState, (index, roles): (usize, &Roles)) -> Option<Subject> {
+pub(super) fn verified_subject(job: &JobState, index: usize, roles: &Roles) -> Option<Subject> {
     let dep = verified_node(job, index)?;
     let role = job.plan.as_ref()?.nodes[dep].role.as_ref()?;
     let contract = &roles.get(role)?.spec.output;

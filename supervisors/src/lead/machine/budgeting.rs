@@ -33,7 +33,7 @@ impl<B: Bugs> Lead<B> {
         let room = if is_kept {
             Room::None(Dimension::Steps)
         } else {
-            self.shares().room_in_subplan((from, step_id), amount)
+            self.shares().room_in_subplan(from, step_id, amount)
         };
         match room {
             Room::Enough => {}
@@ -60,7 +60,8 @@ impl<B: Bugs> Lead<B> {
     /// Reserves a local read. If it fits, its agent takes it at once, and the reservation is written with the job's next frame:
     /// usually the one that records the step, which then costs one sync instead of two.
     pub(super) fn on_reserve_read(&mut self, from: AgentKey, wanted: Reservation) {
-        let (events, held) = (self.record.outbox.events.len(), self.record.outbox.held.len());
+        let events = self.record.outbox.events.len();
+        let held = self.record.outbox.held.len();
         self.on_reserve(from, wanted);
         let outbox = &mut self.record.outbox;
         if let (
@@ -131,9 +132,10 @@ impl<B: Bugs> Lead<B> {
 
     /// Sets a step's worst case aside and lets its agent take it, if the budget has room.
     fn reserve(&mut self, from: AgentKey, wanted: Reservation, amount: Amount) -> Result<(), Refusal> {
-        let (task_id, step_id) = (from.task_id, wanted.step_id);
+        let task_id = from.task_id;
+        let step_id = wanted.step_id;
         let planted = self.bugs.planted();
-        let is_new = self.record.reserve((task_id, step_id), amount, planted)?;
+        let is_new = self.record.reserve(task_id, step_id, amount, planted)?;
         if is_new || planted.leaks_reservation {
             let step_id = if is_new {
                 step_id

@@ -110,7 +110,8 @@ impl CallAnswer {
             return closed("was replaced, because the call or its rule has changed");
         };
         // Every approver may deny, so a request whose named approvers are gone can still be closed.
-        let (approvers, is_denial) = (&approval.terms.approvers, matches!(verdict, Verdict::Deny(_)));
+        let approvers = &approval.terms.approvers;
+        let is_denial = matches!(verdict, Verdict::Deny(_));
         if entry.state != CallState::Waiting {
             closed(&format!("is closed: the call's state is `{}`", entry.state))
         } else if now >= approval.terms.expires_at {

@@ -24,7 +24,7 @@ use super::parts::root_of;
 pub(super) type Owners = BTreeMap<TaskId, Option<TaskId>>;
 
 /// The owners for some tasks of a node; none where its role proposes no changes.
-pub(super) fn owners(job: &JobState, roles: &Roles, (index, tasks): (usize, &[TaskId])) -> Owners {
+pub(super) fn owners(job: &JobState, roles: &Roles, index: usize, tasks: &[TaskId]) -> Owners {
     let node = job.plan.as_ref().and_then(|plan| plan.nodes.get(index));
     let role = node
         .filter(|node| proposes(roles, node))
@@ -113,7 +113,9 @@ pub(super) fn outputs_for(
     node: &PlanNode,
     makers: impl IntoIterator<Item = usize>,
 ) -> Vec<Digest> {
-    let (mut outputs, mut seen, mut ended) = (Vec::new(), BTreeSet::new(), None);
+    let mut outputs = Vec::new();
+    let mut seen = BTreeSet::new();
+    let mut ended = None;
     let makers = makers.into_iter().filter_map(|index| job.nodes.get(index));
     let tasks = makers.flat_map(|state| &state.tasks);
     for task in tasks.filter_map(|task_id| job.tasks.get(task_id)) {

@@ -106,7 +106,7 @@ pub(super) enum ChildStop {
 
 impl ChildReport {
     /// Reads a child whose journal has `seq` frames. `is_recent` says that its run was seen to be open under this lead.
-    pub fn of(order: &ChildOrder, (child, seq): (&BudgetedJob, u64), is_recent: bool) -> Self {
+    pub fn of(order: &ChildOrder, child: &BudgetedJob, seq: u64, is_recent: bool) -> Self {
         let calls = child
             .waits
             .open(&child.tasks)

@@ -87,7 +87,8 @@ impl<B: Bugs> Lead<B> {
             None => {
                 // A planner was about to change a plan that has come right without it.
                 self.cancel_open_tasks(ReasonCode::Cancelled);
-                let (output, wall_ms) = (self.standing().final_output(), cx.run_ms);
+                let output = self.standing().final_output();
+                let wall_ms = cx.run_ms;
                 let unread = self
                     .material()
                     .words_of_unread()
@@ -195,7 +196,8 @@ impl<B: Bugs> Lead<B> {
             return;
         }
         let lets_calls_end = closing.lets_calls_end();
-        (self.state, self.gets_on) = (LeadState::Closing(closing), false);
+        self.state = LeadState::Closing(closing);
+        self.gets_on = false;
         self.phases
             .retain(|phase| matches!(phase, TaskPhase::Recalling(_) | TaskPhase::Working(_)));
         self.refuse_deferred();

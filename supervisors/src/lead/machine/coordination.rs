@@ -37,7 +37,8 @@ pub(super) fn outcome(
     job: &JobState,
     roles: &Roles,
     wait: &Wait,
-    (now, planted): (Timestamp, LeadBugs),
+    now: Timestamp,
+    planted: LeadBugs,
 ) -> Option<WaitOutcome> {
     let grant = job
         .waits
@@ -118,7 +119,8 @@ fn count(ballots: &Ballots) -> Option<WaitOutcome> {
     for choice in ballots.cast.values() {
         *votes.entry(choice).or_default() += 1;
     }
-    let (electorate, most) = (ballots.voters as usize, *votes.values().max()?);
+    let electorate = ballots.voters as usize;
+    let most = *votes.values().max()?;
     let best: Vec<&str> = votes
         .iter()
         .filter(|(_, count)| **count == most)
@@ -131,7 +133,8 @@ fn count(ballots: &Ballots) -> Option<WaitOutcome> {
 
 /// Returns a task's newest version if it is later than `after`, or the news that there will be none.
 fn version(job: &JobState, roles: &Roles, of: TaskId, after: u32) -> Option<WaitOutcome> {
-    let (task, name) = (job.tasks.get(&of)?, name_of(job, of));
+    let task = job.tasks.get(&of)?;
+    let name = name_of(job, of);
     let posted = task
         .versions
         .last()

@@ -42,7 +42,8 @@ impl<B: Bugs> Lead<B> {
     /// Adds a subtask and returns its node's name, or the reason why the task may not delegate it.
     pub(super) fn delegate(
         &mut self,
-        (parent, call_id): (TaskId, ToolCallId),
+        parent: TaskId,
+        call_id: ToolCallId,
         role: Option<&str>,
         task: &str,
     ) -> Result<String, String> {

@@ -117,7 +117,8 @@ impl<B: Bugs> Lead<B> {
 
     /// Whether a task may go on with a write now. If not, its agent has been ordered to stop.
     fn may_write(&mut self, call: &Pending<'_>) -> bool {
-        let (from, job) = (call.from, &self.record.job);
+        let from = call.from;
+        let job = &self.record.job;
         let seq = self.next_seq(from);
         let has_diverged = self.has_diverged(from.task_id, call.intent);
         let drafted = job
@@ -171,7 +172,8 @@ impl<B: Bugs> Lead<B> {
 
     fn on_new_call(&mut self, cx: Cx, call: &Pending<'_>) {
         let Pending { from, intent, .. } = *call;
-        let (name, args) = (&intent.call.tool, &intent.call.args);
+        let name = &intent.call.tool;
+        let args = &intent.call.args;
         let caller = self.role_of(from.task_id);
         // In a draft, a `tool` node may have placeholders for the results of earlier writes.
         let has_placeholders =
@@ -229,7 +231,9 @@ impl<B: Bugs> Lead<B> {
 
     /// Evaluates the policy for a call that is about to run, and acts on the result.
     pub(super) fn decide(&mut self, cx: Cx, call: &Pending<'_>) {
-        let (from, call_id, writes) = (call.from, call.intent.call_id, call.effect().writes());
+        let from = call.from;
+        let call_id = call.intent.call_id;
+        let writes = call.effect().writes();
         if writes && self.happened_once(cx, call) {
             return;
         }
@@ -243,7 +247,8 @@ impl<B: Bugs> Lead<B> {
             .as_ref()
             .filter(|_| ruling.decision != Decision::Deny);
         if let Some(question) = question {
-            (ruling.decision, ruling.message) = (Decision::Ask, question.clone());
+            ruling.decision = Decision::Ask;
+            ruling.message = question.clone();
         }
         if is_draft && !writes && ruling.decision == Decision::Ask {
             ruling.decision = Decision::Deny;
@@ -301,7 +306,8 @@ impl<B: Bugs> Lead<B> {
 
     /// Evaluates the policy as if so many more tool calls had been recorded.
     pub(super) fn ruling_after(&self, call: &Pending<'_>, calls: u64) -> PolicyRuling {
-        let (job, task_id) = (&self.record.job, call.from.task_id);
+        let job = &self.record.job;
+        let task_id = call.from.task_id;
         let Some(spec) = &job.spec else {
             return PolicyRuling::without_rule(Decision::Deny, "the job has no specification");
         };
@@ -430,7 +436,8 @@ impl<B: Bugs> Lead<B> {
         ruling: PolicyRuling,
         approval: Option<ApprovalTerms>,
     ) {
-        let (intent, task_id) = (call.intent, call.from.task_id);
+        let intent = call.intent;
+        let task_id = call.from.task_id;
         let entry = self.record.job.calls.get(intent.call_id);
         let edit = entry.and_then(|entry| entry.edit.as_deref());
         let arguments = match edit.unwrap_or(&intent.call.args) {
@@ -485,7 +492,8 @@ impl<B: Bugs> Lead<B> {
 
 /// Returns the order that follows from a call's state in the ledger.
 pub(super) fn order_for(entry: &LedgerEntry) -> CallOrder {
-    let (detail, by) = (&entry.detail, entry.settled_by.as_deref());
+    let detail = &entry.detail;
+    let by = entry.settled_by.as_deref();
     let failure = |what: &str| match detail.as_str() {
         "" => ToolOutput::failure(what),
         _ => ToolOutput::failure(format!("{what}: {detail}")),

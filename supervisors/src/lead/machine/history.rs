@@ -126,7 +126,8 @@ impl<B: Bugs> Lead<B> {
                 .map(|pair| &pair[1]);
             return first.or(task.own_steps().first()).map_or(0, |step| step.seq);
         }
-        let (round, mut steps) = (task.round(), task.own_steps().iter());
+        let round = task.round();
+        let mut steps = task.own_steps().iter();
         let first = steps.find(|step| step.phase == Phase::Work && step.round == round);
         first.map_or(u32::try_from(task.steps.len()).unwrap_or(u32::MAX), |step| {
             step.seq
@@ -228,7 +229,8 @@ impl<B: Bugs> Lead<B> {
 
     /// Whether an agent may have read text that neither the submitter nor the bundle's author wrote. It errs towards yes.
     pub(super) fn has_read_untrusted(&self, from: AgentKey) -> bool {
-        let (job, task_id) = (&*self.record.job, from.task_id);
+        let job = &*self.record.job;
+        let task_id = from.task_id;
         let (Some(spec), Some(plan), Some((_, node)), Some(task)) = (
             &job.spec,
             &job.plan,

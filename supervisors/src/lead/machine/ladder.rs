@@ -71,7 +71,8 @@ impl Ladder<'_> {
 
     fn unrecorded_model(&self, worker: AgentKey) -> Option<&ModelName> {
         let job = &self.record.job;
-        let (spec, task) = (job.spec.as_ref()?, job.tasks.get(&worker.task_id)?);
+        let spec = job.spec.as_ref()?;
+        let task = job.tasks.get(&worker.task_id)?;
         if worker.kind != AgentKind::Worker || routed(job, worker).is_some() {
             return None;
         }
@@ -139,7 +140,8 @@ impl Ladder<'_> {
     /// could not take the task over.
     fn next_model(&self, task_id: TaskId) -> Option<(&ReadyRole, [&ModelName; 2])> {
         let job = &self.record.job;
-        let (spec, task) = (job.spec.as_ref()?, job.tasks.get(&task_id)?);
+        let spec = job.spec.as_ref()?;
+        let task = job.tasks.get(&task_id)?;
         let is_pinned = job
             .node_of(task_id)
             .is_some_and(|(_, node)| pinned_model(node).is_some());

@@ -83,8 +83,8 @@ pub fn unreported(job: BudgetedJob, ended_at: Timestamp) -> Vec<RunReport> {
         .iter()
         .filter(|(_, state)| !state.credited);
     open.filter_map(|(receipt_id, state)| {
-        let outcomes = lead.record.outcomes_at_end((*receipt_id, state.task_id), of_plan);
-        Some(lead.record.run_report((*state.receipt.clone()?, state), outcomes))
+        let outcomes = lead.record.outcomes_at_end(*receipt_id, state.task_id, of_plan);
+        Some(lead.record.run_report(*state.receipt.clone()?, state, outcomes))
     })
     .collect()
 }
@@ -110,7 +110,7 @@ impl Record {
         for tier in 0..tiers.map_or(0, |task| task.refused_tiers.len()) {
             let receipt_id = worker_receipt(task_id, tier);
             if !self.receipts.contains_key(&receipt_id) {
-                let outcomes = self.outcomes_at_end((receipt_id, task_id), None);
+                let outcomes = self.outcomes_at_end(receipt_id, task_id, None);
                 self.conclude(receipt_id, outcomes);
             }
         }
@@ -171,7 +171,7 @@ impl Record {
         let Some(receipt) = state.receipt.clone().filter(|_| !state.credited) else {
             return;
         };
-        let report = self.run_report((*receipt, state), outcomes);
+        let report = self.run_report(*receipt, state, outcomes);
         let surest = report.outcomes.iter().min_by_key(|outcome| outcome.class);
         let surest = surest.cloned();
         self.receipts
@@ -183,7 +183,8 @@ impl Record {
         let Some(ReceiptPhase::Reported(task_id, outcome)) = self.receipts.get_mut(&receipt_id) else {
             return;
         };
-        let (task_id, outcome) = (*task_id, outcome.take());
+        let task_id = *task_id;
+        let outcome = outcome.take();
         self.receipts.insert(receipt_id, ReceiptPhase::Told);
         if kept {
             self.emit(JobEvent::SignalCredited {
@@ -200,7 +201,7 @@ impl Record {
         phases.any(|phase| matches!(phase, ReceiptPhase::Reported(..)))
     }
 
-    fn run_report(&self, (receipt, state): (Receipt, &ReceiptState), outcomes: Vec<Outcome>) -> RunReport {
+    fn run_report(&self, receipt: Receipt, state: &ReceiptState, outcomes: Vec<Outcome>) -> RunReport {
         let spec = self.job.spec.as_ref();
         // A fork repeats runs that have been counted.
         let is_telling = !self.had_less(state.task_id) && self.job.fork().is_none();
@@ -346,7 +347,7 @@ impl Record {
     }
 
     /// The outcome of work that checks have refused, after which a larger model has taken the task over.
-    fn outcome_of_refused(&self, (task_id, task): (TaskId, &TaskState), tier: usize) -> Option<Outcome> {
+    fn outcome_of_refused(&self, task_id: TaskId, task: &TaskState, tier: usize) -> Option<Outcome> {
         let class = match task.refused_tiers.get(tier)?.escalation.reason {
             ReasonCode::OpinionRejected => EvidenceClass::Judge,
             _ => self.job.spec.as_ref()?.judge_of(task.path()),
@@ -356,7 +357,8 @@ impl Record {
 
     pub(super) fn outcomes_at_end(
         &self,
-        (receipt_id, task_id): (ReceiptId, TaskId),
+        receipt_id: ReceiptId,
+        task_id: TaskId,
         of_plan: Option<u16>,
     ) -> Vec<Outcome> {
         let is = |kind: AgentKind| receipt_id == ReceiptId::derive(task_id, kind.as_str());
@@ -364,10 +366,7 @@ impl Record {
         if let Some((task, tier)) =
             task.and_then(|task| Some((task, task.refused_tier(task_id, receipt_id)?)))
         {
-            return self
-                .outcome_of_refused((task_id, task), tier)
-                .into_iter()
-                .collect();
+            return self.outcome_of_refused(task_id, task, tier).into_iter().collect();
         }
         let score = if let Some(choice) = choices::choice_of(&self.job, receipt_id) {
             choices::score(&self.job, choice)

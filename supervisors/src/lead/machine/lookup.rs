@@ -32,7 +32,7 @@ pub struct Lookup {
 impl Lookup {
     /// The key under which the work is kept; `coverage` is [`Self::covered`] with its listing read back, and not asked
     /// for where the task has an item.
-    pub fn key(&self, known: (&Roles, &Natives), coverage: &Coverage) -> Option<Digest> {
+    pub fn key(&self, roles: &Roles, natives: &Natives, coverage: &Coverage) -> Option<Digest> {
         let input = match &self.item {
             Some(item) => MemoInput::Item(item),
             None => MemoInput::Whole {
@@ -40,7 +40,7 @@ impl Lookup {
                 coverage,
             },
         };
-        memo_key(&self.spec, &self.node, known, input)
+        memo_key(&self.spec, &self.node, roles, natives, input)
     }
 }
 

@@ -114,9 +114,9 @@ impl<'a> Material<'a> {
             spec: Arc::clone(spec),
             node: Arc::clone(node),
             subject: if verifies {
-                verified_subject(self.job, (index, self.roles))?
+                verified_subject(self.job, index, self.roles)?
             } else {
-                self.subject(key.task_id, (node, task))?
+                self.subject(key.task_id, node, task)?
             },
             round,
             copy: copy_of(self.job, key.task_id).unwrap_or_default(),
@@ -154,7 +154,8 @@ impl<'a> Material<'a> {
         spec: &Arc<JobSpec>,
         node: &Arc<PlanNode>,
     ) -> WorkerTask {
-        let (stalls, owner) = (reflections(task, &spec.routing), owner_of(self.job, node));
+        let stalls = reflections(task, &spec.routing);
+        let owner = owner_of(self.job, node);
         let mut inputs = inputs(self.job, node);
         if self.planted.forgets_input {
             inputs.pop();
@@ -231,7 +232,7 @@ impl<'a> Material<'a> {
     }
 
     /// The version that waits for its review.
-    fn subject(&self, task_id: TaskId, (node, task): (&PlanNode, &TaskState)) -> Option<Subject> {
+    fn subject(&self, task_id: TaskId, node: &PlanNode, task: &TaskState) -> Option<Subject> {
         let newest = if self.planted.reviews_first_version {
             task.versions.first()
         } else {

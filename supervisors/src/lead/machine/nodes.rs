@@ -236,7 +236,7 @@ impl<B: Bugs> Lead<B> {
 
     fn queue_tasks(&mut self, index: usize) {
         let open = self.standing().open_tasks(index);
-        let owners = changes::owners(&self.record.job, &self.roles, (index, &open));
+        let owners = changes::owners(&self.record.job, &self.roles, index, &open);
         self.owners.extend(owners);
         for task_id in open {
             self.phases.enter(task_id, TaskPhase::Queued);

@@ -122,10 +122,8 @@ pub(super) fn peers(job: &JobState, roles: &Roles, node: &PlanNode) -> Peers {
         _ => None,
     };
     let statements = (1..).zip(before).filter_map(|(number, index)| {
-        let (peer, task) = (
-            &plan.nodes[index],
-            job.tasks.get(job.nodes[index].tasks.first()?)?,
-        );
+        let peer = &plan.nodes[index];
+        let task = job.tasks.get(job.nodes[index].tasks.first()?)?;
         let role = roles.get(peer.role.as_ref()?)?;
         let is_own = speaker(node).is_some() && speaker(node) == speaker(peer);
         Some(Statement {

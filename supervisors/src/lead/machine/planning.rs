@@ -40,11 +40,11 @@ pub struct PlanProposal {
 impl PlanRequest {
     /// Makes the plan and validates it. Pure, and no matter of microseconds where a plan lists 100 000 items.
     pub fn answer(&self) -> LeadInput {
-        let plan = planner::plan_of(&self.spec, &self.roles, (self.documents, self.learned.as_deref()));
-        let known = (&*self.roles, self.documents);
+        let plan = planner::plan_of(&self.spec, &self.roles, self.documents, self.learned.as_deref());
+
         let reasons = plan
             .as_ref()
-            .map(|(plan, _)| planner::validate(plan, &self.spec, known))
+            .map(|(plan, _)| planner::validate(plan, &self.spec, &self.roles, self.documents))
             .unwrap_or_default();
         let reasons = PlanFlaw::reasons(&reasons);
         let bundle = self.roles.bundle();
@@ -56,7 +56,7 @@ impl PlanRequest {
 impl PlanProposal {
     /// Validates the plan.
     pub fn answer(self) -> LeadInput {
-        let flaws = planner::validate(&self.plan, &self.spec, (&self.roles, self.documents));
+        let flaws = planner::validate(&self.plan, &self.spec, &self.roles, self.documents);
         LeadInput::Validated {
             plan: planner::expand(&self.plan, self.roles.bundle()).0,
             author: self.author,

@@ -80,7 +80,8 @@ impl<B: Bugs> Lead<B> {
 
     pub(super) fn refuse_plan(&mut self, reasons: Vec<String>) {
         self.proposals += 1;
-        let (proposal, detail) = (self.proposals, reasons.join("; "));
+        let proposal = self.proposals;
+        let detail = reasons.join("; ");
         self.record.emit(JobEvent::PlanRefused { proposal, reasons });
         if self.proposals >= self.standing().proposals_max() {
             self.give_planning_up(detail);
@@ -155,10 +156,8 @@ impl<B: Bugs> Lead<B> {
         if self.repair != Repair::UnderWay {
             return;
         }
-        let (version, reason) = (
-            self.standing().next_version(),
-            self.standing().failures().join("; "),
-        );
+        let version = self.standing().next_version();
+        let reason = self.standing().failures().join("; ");
         let patch = self.standing().difference(wanted, version);
         self.repair = Repair::None;
         self.record.emit(JobEvent::PlanPatched {

@@ -74,7 +74,7 @@ impl PersonAnswer {
 
     /// What is recorded of it, with the body that this names.
     pub(crate) fn record(self) -> ([JobEvent; 2], Blob) {
-        closing(self.task_id, (self.text, Some(self.by)))
+        closing(self.task_id, self.text, Some(self.by))
     }
 }
 
@@ -93,7 +93,7 @@ pub(super) fn ask(record: &mut Record, task_id: TaskId, node: &PlanNode, wording
             wording,
         });
         if let Some((text, fork)) = inherited.zip(record.job.fork()) {
-            close(record, task_id, (text, Some(fork.parent.to_string())));
+            close(record, task_id, text, Some(fork.parent.to_string()));
         }
     }
     wait(record, task_id);
@@ -112,13 +112,13 @@ pub(super) fn wait(record: &mut Record, task_id: TaskId) {
 pub(super) fn on_answer(record: &mut Record, answer: PersonAnswer) -> Result<bool, UserError> {
     let is_new = answer.is_new_to(&record.job)?;
     if is_new {
-        close(record, answer.task_id, (answer.text, Some(answer.by)));
+        close(record, answer.task_id, answer.text, Some(answer.by));
     }
     Ok(is_new)
 }
 
-fn close(record: &mut Record, task_id: TaskId, answer: (String, Option<String>)) {
-    let (events, body) = closing(task_id, answer);
+fn close(record: &mut Record, task_id: TaskId, text: String, by: Option<String>) {
+    let (events, body) = closing(task_id, text, by);
     record.outbox.blobs.push(body);
     for event in events {
         record.emit(event);
@@ -126,7 +126,7 @@ fn close(record: &mut Record, task_id: TaskId, answer: (String, Option<String>))
 }
 
 /// The end of a question with an answer, and of whom it is; the answer is what its task has made.
-fn closing(task_id: TaskId, (text, by): (String, Option<String>)) -> ([JobEvent; 2], Blob) {
+fn closing(task_id: TaskId, text: String, by: Option<String>) -> ([JobEvent; 2], Blob) {
     let body = Blob::new(Value::from(text.as_str()).to_string().into_bytes());
     let succeeded = JobEvent::TaskSucceeded {
         task_id,
@@ -142,7 +142,8 @@ fn closing(task_id: TaskId, (text, by): (String, Option<String>)) -> ([JobEvent;
 
 /// Ends the questions whose time is over: with the answer that counts then, or else badly. False where there is none.
 pub(super) fn close_overdue(record: &mut Record) -> bool {
-    let (job, now) = (&record.job, record.now);
+    let job = &record.job;
+    let now = record.now;
     let is_over = |question: &Question| question.until.is_some_and(|until| until <= now);
     let overdue = job.questions.open(&job.tasks);
     let overdue = overdue.filter(|(_, question)| is_over(question));
@@ -150,7 +151,7 @@ pub(super) fn close_overdue(record: &mut Record) -> bool {
     for task_id in &overdue {
         let node = record.job.node_of(*task_id).map(|(_, node)| node);
         match node.and_then(|node| node.otherwise.clone()) {
-            Some(text) => close(record, *task_id, (text, None)),
+            Some(text) => close(record, *task_id, text, None),
             None => record.emit(JobEvent::TaskFailed {
                 task_id: *task_id,
                 reason: ReasonCode::Unanswered,

@@ -146,7 +146,7 @@ impl<B: Bugs> Lead<B> {
                 .collect();
             let of_plan = score_of_plan(self);
             for (receipt_id, task_id) in open {
-                let outcomes = self.record.outcomes_at_end((receipt_id, task_id), of_plan);
+                let outcomes = self.record.outcomes_at_end(receipt_id, task_id, of_plan);
                 self.record.conclude(receipt_id, outcomes);
             }
         }

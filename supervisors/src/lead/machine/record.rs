@@ -142,7 +142,8 @@ impl Record {
     /// Puts on record with how much less than usual a worker begins. A task that has begun keeps its level: its later agents go
     /// on with what the first one was given.
     pub(super) fn note_level(&mut self, key: AgentKey) {
-        let (task_id, level) = (key.task_id, self.level);
+        let task_id = key.task_id;
+        let level = self.level;
         let task = self.job.tasks.get(&task_id);
         let is_other = task.is_some_and(|task| !task.has_begun() && task.level != level);
         if key.kind == AgentKind::Worker && is_other {
@@ -215,7 +216,8 @@ impl Record {
     /// asks again keeps what it has.
     pub(super) fn reserve(
         &mut self,
-        (task_id, step_id): (TaskId, StepId),
+        task_id: TaskId,
+        step_id: StepId,
         amount: Amount,
         planted: LeadBugs,
     ) -> Result<bool, Refusal> {

@@ -200,7 +200,7 @@ impl<B: Bugs> Lead<B> {
             until: deadlines.filter_map(|wait| wait.until).min(),
             is_served: self.is_served(from.task_id),
         };
-        self.record_wait((from.task_id, intent), Wanted::Parent(Arc::new(relayed)), None);
+        self.record_wait(from.task_id, intent, Wanted::Parent(Arc::new(relayed)), None);
         self.idle_since = None;
         let order = self.order_of_wait(from.task_id);
         self.record.hold(LeadStep::Tell(from, AgentCommand::Call(order)));

@@ -198,7 +198,9 @@ impl<B: Bugs> Lead<B> {
     fn on_reviewed(&mut self, from: AgentKey, review: Review) {
         self.phases.let_go(from);
         let task_id = from.task_id;
-        let (accepted, round, summary) = (review.accepted(), review.round, review.summary());
+        let accepted = review.accepted();
+        let round = review.round;
+        let summary = review.summary();
         self.record.emit(JobEvent::ArtifactReviewed { task_id, review });
         let verified = self
             .record

@@ -113,7 +113,7 @@ impl Rounds<'_> {
             .map(|(other, state)| (other.id.clone(), &state.tasks))
             .unzip();
         let tasks = tasks.into_iter().flatten().copied().collect();
-        let round = planner::another_round(node, self.roles.bundle(), (taken, earlier));
+        let round = planner::another_round(node, self.roles.bundle(), taken, earlier);
         let Some((added, waiting)) = round else {
             return false;
         };

@@ -75,7 +75,8 @@ impl Sending {
         let settle = tool
             .and_then(|tool| tool.probe.as_ref())
             .map_or(0, |probe| probe.settle.0);
-        (self.in_flight, self.is_ambiguous) = (None, true);
+        self.in_flight = None;
+        self.is_ambiguous = true;
         // The clock is rounded down.
         self.settled_at = cx.run_ms.saturating_add(settle).saturating_add(1);
     }
@@ -110,7 +111,9 @@ impl Sending {
 impl<B: Bugs> Lead<B> {
     /// Prepares a write that may be sent, and orders it once that is durable.
     pub(super) fn send(&mut self, cx: Cx, call: &Pending<'_>, edit: Option<Arc<Value>>) {
-        let (from, call_id, planted) = (call.from, call.intent.call_id, self.bugs.planted());
+        let from = call.from;
+        let call_id = call.intent.call_id;
+        let planted = self.bugs.planted();
         let sending = self.sending(call);
         sending.in_flight = Some((WriteStep::Send, cx.run_ms));
         let key = match sending.tries {
@@ -198,12 +201,12 @@ impl<B: Bugs> Lead<B> {
 
     /// Continues with a write that may have taken effect.
     pub(super) fn recover(&mut self, cx: Cx, call: &Pending<'_>) {
-        let (from, call_id, tool) = (call.from, call.intent.call_id, call.tool.as_deref());
+        let from = call.from;
+        let call_id = call.intent.call_id;
+        let tool = call.tool.as_deref();
         let entry = self.record.job.calls.get(call_id);
-        let (edit, is_key_current) = (
-            entry.and_then(|entry| entry.edit.clone()),
-            self.is_key_current(call_id),
-        );
+        let edit = entry.and_then(|entry| entry.edit.clone());
+        let is_key_current = self.is_key_current(call_id);
         let sending = self.sending(call);
         if !sending.is_ambiguous || sending.in_flight.is_some() {
             // Its agent, or an earlier lead, died without reporting the outcome.
@@ -213,7 +216,8 @@ impl<B: Bugs> Lead<B> {
             EffectClass::IdempotentWrite if is_key_current => return self.decide(cx, call),
             EffectClass::IdempotentWrite => "its outcome is unknown, and its key is too old to send it again",
             EffectClass::ProbeableWrite => {
-                let (step, key) = (WriteStep::Probe, call_id);
+                let step = WriteStep::Probe;
+                let key = call_id;
                 sending.in_flight = Some((step, cx.run_ms));
                 return self.order(from, CallOrder::Write { step, key, edit });
             }
@@ -248,7 +252,8 @@ impl<B: Bugs> Lead<B> {
         let Some(sending) = self.sends.get_mut(&from.task_id) else {
             return self.stop(from, None);
         };
-        let (call_id, is_ambiguous) = (sending.call_id, sending.is_ambiguous);
+        let call_id = sending.call_id;
+        let is_ambiguous = sending.is_ambiguous;
         let entry = self.record.job.calls.get(call_id);
         let tool = entry.and_then(|entry| self.roles.own_tools().tools.get(&entry.tool));
         let (Some(effect), Some((step, began))) = (entry.map(|entry| entry.effect), sending.in_flight.take())

@@ -67,7 +67,7 @@ impl Shares<'_> {
                 .flat_map(|(plan, (_, node))| plan.subplans_around(node));
             let of_subplans = subplans.filter_map(|subplan| {
                 let limit = subplan.budget.get(dimension)?;
-                let (spent, _) = self.committed_within(&subplan.id, (from, dimension));
+                let (spent, _) = self.committed_within(&subplan.id, from, dimension);
                 Some(limit.saturating_sub(spent))
             });
             of_subplans
@@ -90,7 +90,7 @@ impl Shares<'_> {
             return true;
         };
         plan.subplans_around(node).all(|subplan| {
-            let (started, _) = self.committed_within(&subplan.id, (key, Dimension::Agents));
+            let (started, _) = self.committed_within(&subplan.id, key, Dimension::Agents);
             subplan.budget.agents.is_none_or(|limit| started < limit)
         })
     }
@@ -98,11 +98,11 @@ impl Shares<'_> {
     /// Whether the subplans of a task have room for a step beside the task's own open ones.
     pub(super) fn room_beside(&self, from: AgentKey, amount: Amount) -> bool {
         let all = amount.plus(self.job.ledger.task_reserved(from.task_id));
-        self.room_in_subplan((from, StepId::beside(from.task_id, 0, 0)), all) == Room::Enough
+        self.room_in_subplan(from, StepId::beside(from.task_id, 0, 0), all) == Room::Enough
     }
 
     /// Whether the subplans of a task have room for a step. What other agents have set aside may come back.
-    pub(super) fn room_in_subplan(&self, (from, step_id): (AgentKey, StepId), amount: Amount) -> Room {
+    pub(super) fn room_in_subplan(&self, from: AgentKey, step_id: StepId, amount: Amount) -> Room {
         let (Some(plan), Some((_, node))) = (&self.job.plan, self.job.node_of(from.task_id)) else {
             return Room::Enough;
         };
@@ -116,7 +116,7 @@ impl Shares<'_> {
                 let Some(limit) = subplan.budget.get(dimension) else {
                     continue;
                 };
-                let (spent, held) = self.committed_within(&subplan.id, (from, dimension));
+                let (spent, held) = self.committed_within(&subplan.id, from, dimension);
                 if spent + amount.get(dimension) > limit {
                     return Room::None(dimension);
                 }
@@ -130,7 +130,7 @@ impl Shares<'_> {
 
     /// What the tasks of a subplan have spent on the present work, and what is set aside for steps of agents that work
     /// on it.
-    fn committed_within(&self, subplan: &str, (from, dimension): (AgentKey, Dimension)) -> (u64, u64) {
+    fn committed_within(&self, subplan: &str, from: AgentKey, dimension: Dimension) -> (u64, u64) {
         let Some(plan) = &self.job.plan else { return (0, 0) };
         let belongs = |task_id: &TaskId| {
             let node = self.job.node_of(*task_id);

@@ -94,7 +94,8 @@ impl<'a> Standing<'a> {
     /// given: the last that was made on the way there.
     pub(super) fn final_output(&self) -> Option<Digest> {
         let last = self.last_node()?;
-        let (mut open, mut seen) = (vec![last], BTreeSet::from([last]));
+        let mut open = vec![last];
+        let mut seen = BTreeSet::from([last]);
         while let Some(index) = open.pop() {
             match self.job.outputs_of(index).as_slice() {
                 [output] if !self.plan_node(index)?.lists_inputs() => return Some(*output),
@@ -385,7 +386,8 @@ impl<'a> Standing<'a> {
     /// Whether a node, or any that it builds on however far back, was made for other ground than there is now. What is
     /// outdated is marked one step at a time, as each node is done again.
     pub(super) fn rests_on_outdated(&self, index: usize) -> bool {
-        let (mut seen, mut open) = (BTreeSet::from([index]), vec![index]);
+        let mut seen = BTreeSet::from([index]);
+        let mut open = vec![index];
         while let Some(index) = open.pop() {
             if self.job.nodes[index].is_outdated() {
                 return true;

@@ -272,7 +272,8 @@ impl<B: Bugs> Lead<B> {
     }
 
     fn start_members(&mut self, shaped: &Shaped<'_>, count: u32) {
-        let (node, role) = (shaped.node, shaped.node.role.as_deref());
+        let node = shaped.node;
+        let role = shaped.node.role.as_deref();
         let last = shaped
             .members
             .last()
@@ -360,7 +361,8 @@ impl<B: Bugs> Lead<B> {
     fn add_members(&mut self, owner: &PlanNode, mut added: Vec<PlanNode>, reason: &str) {
         let names = self.record.job.plan.iter().flat_map(|plan| &plan.nodes);
         let mut taken: BTreeSet<String> = names.map(|node| node.id.clone()).collect();
-        let (mut owner, mut chosen) = (owner.clone(), Vec::new());
+        let mut owner = owner.clone();
+        let mut chosen = Vec::new();
         for member in &mut added {
             member.id = free_name(&member.id, 2, &taken);
             taken.insert(member.id.clone());

@@ -53,7 +53,9 @@ impl<B: Bugs> Lead<B> {
         let is_over =
             matches!(&self.state, LeadState::Closing(closing) if closing.is_outage()) && self.gets_on;
         if is_over && !self.stopping && self.phases.busy() == 0 {
-            (self.state, self.repair, self.listing_asked) = (LeadState::Working, Repair::None, false);
+            self.state = LeadState::Working;
+            self.repair = Repair::None;
+            self.listing_asked = false;
             self.nodes.clear();
             self.take_up();
         }

@@ -25,7 +25,8 @@ const BATCH_BYTES: u64 = 4 * 1024 * 1024;
 impl<B: Bugs> Lead<B> {
     /// Requests the next batch of a listing's texts, or uses the listing once all of them are stored.
     pub(super) fn store_texts(&mut self, mut listed: Listed) {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while batch.len() < BATCH_TEXTS_MAX
             && bytes < BATCH_BYTES
             && let Some(text) = listed.texts.pop_front()

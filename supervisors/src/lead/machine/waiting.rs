@@ -114,7 +114,7 @@ impl<B: Bugs> Lead<B> {
         };
         let wait_ms = wait.until.map(|until| until.0.saturating_sub(self.record.now.0));
         if outcome.is_some() || job.waits.queued(&job.tasks).any(|queued| *queued == wait) {
-            self.record_wait((task_id, intent), wait.wanted, wait_ms);
+            self.record_wait(task_id, intent, wait.wanted, wait_ms);
         }
         if let Some(outcome) = outcome {
             self.end_wait(
@@ -156,7 +156,8 @@ impl<B: Bugs> Lead<B> {
     /// Returns what a call waits for, and for how long at most. A subtask is added to the plan.
     fn wanted(
         &mut self,
-        (task_id, call_id): (TaskId, ToolCallId),
+        task_id: TaskId,
+        call_id: ToolCallId,
         call: LeadCall,
     ) -> Result<(Wanted, Option<u64>), String> {
         let or = |given: Option<Seconds>, usual: u64| given.map_or(usual, |given| given.ms);
@@ -167,7 +168,7 @@ impl<B: Bugs> Lead<B> {
                 role,
                 wait_seconds,
             } => {
-                let node = self.delegate((task_id, call_id), role.as_deref(), &task)?;
+                let node = self.delegate(task_id, call_id, role.as_deref(), &task)?;
                 (Wanted::Subtask { node }, wait_seconds.map(|given| given.ms))
             }
             LeadCall::Lock {
@@ -229,7 +230,7 @@ impl<B: Bugs> Lead<B> {
     fn start_waits(&mut self, from: AgentKey, intent: &CallIntent, call: LeadCall) -> Result<(), String> {
         let is_subtask = matches!(call, LeadCall::Delegate { .. });
         let beside = self.delegations_beside(from, intent);
-        self.start_wait((from.task_id, intent), call)?;
+        self.start_wait(from.task_id, intent, call)?;
         for (intent, call, ruling) in beside {
             let job = &self.record.job;
             if self
@@ -239,7 +240,7 @@ impl<B: Bugs> Lead<B> {
                 continue;
             }
             // The agent gets the error when it reaches this call.
-            if self.start_wait((from.task_id, &intent), call).is_err() {
+            if self.start_wait(from.task_id, &intent, call).is_err() {
                 break;
             }
             if ruling.rule.is_some() {
@@ -261,15 +262,16 @@ impl<B: Bugs> Lead<B> {
         Ok(())
     }
 
-    fn start_wait(&mut self, (task_id, intent): (TaskId, &CallIntent), call: LeadCall) -> Result<(), String> {
-        let (wanted, wait_ms) = self.wanted((task_id, intent.call_id), call)?;
-        self.record_wait((task_id, intent), wanted, wait_ms);
+    fn start_wait(&mut self, task_id: TaskId, intent: &CallIntent, call: LeadCall) -> Result<(), String> {
+        let (wanted, wait_ms) = self.wanted(task_id, intent.call_id, call)?;
+        self.record_wait(task_id, intent, wanted, wait_ms);
         Ok(())
     }
 
     pub(super) fn record_wait(
         &mut self,
-        (task_id, intent): (TaskId, &CallIntent),
+        task_id: TaskId,
+        intent: &CallIntent,
         wanted: Wanted,
         wait_ms: Option<u64>,
     ) {
@@ -297,7 +299,7 @@ impl<B: Bugs> Lead<B> {
         let timeout = first.and_then(|wait| {
             Some((
                 wait.task_id,
-                coordination::outcome(job, &self.roles, wait, (due, self.bugs.planted()))?,
+                coordination::outcome(job, &self.roles, wait, due, self.bugs.planted())?,
             ))
         });
         if let Some((task_id, mut outcome)) = timeout.filter(|(_, outcome)| !outcome.is_granted) {
@@ -360,10 +362,11 @@ impl<B: Bugs> Lead<B> {
             {
                 continue;
             }
-            let (now, planted) = (self.record.now, self.bugs.planted());
+            let now = self.record.now;
+            let planted = self.bugs.planted();
             let outcome = match &wait.wanted {
                 Wanted::Subtask { node } => self.end_of_subtask(node),
-                _ => coordination::outcome(job, &self.roles, wait, (now, planted)),
+                _ => coordination::outcome(job, &self.roles, wait, now, planted),
             };
             if let Some(outcome) = outcome {
                 self.end_wait(wait.task_id, outcome);

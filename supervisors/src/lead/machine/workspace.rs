@@ -65,7 +65,8 @@ impl<B: Bugs> Lead<B> {
     }
 
     pub(super) fn on_rebased(&mut self, cx: Cx, from: AgentKey, copy: MergedCopy, verdict: AgentEvent) {
-        let (task_id, MergedCopy { onto, changes }) = (from.task_id, copy);
+        let task_id = from.task_id;
+        let MergedCopy { onto, changes } = copy;
         let is_accepted = !matches!(&verdict, AgentEvent::Reviewed { review } if !review.accepted());
         let workspace = &self.record.job.workspace;
         if is_accepted && changes.is_some() && onto != workspace.newest(self.record.job.parent_of(task_id)) {
@@ -182,7 +183,8 @@ impl<B: Bugs> Lead<B> {
 
     /// Returns the changed copy of the first task that has failed the job.
     fn failed_copy(&self) -> Option<&TaskCopy> {
-        let (job, standing) = (&self.record.job, self.standing());
+        let job = &self.record.job;
+        let standing = self.standing();
         let tasks = job.nodes[standing.cause_of(standing.first_unsound()?)]
             .tasks
             .iter();

@@ -31,7 +31,7 @@ pub(crate) fn begin(spec: &JobSpec, roles: &Roles, tools: &[ToolSpec]) {
     let roles = &roles.bundle().roles;
     for (name, role) in roles {
         let tiers = spec.models_of(Some(role)).len().max(1);
-        metrics::role_known(&spec.tenant, (name, tiers));
+        metrics::role_known(&spec.tenant, name, tiers);
     }
     for tool in tools {
         anthill_actors::metrics::tool_known(&labels::TOOLS.of_tenant(&spec.tenant, &tool.name));
@@ -45,7 +45,7 @@ pub(crate) fn begin(spec: &JobSpec, roles: &Roles, tools: &[ToolSpec]) {
 pub(super) fn count(job: &JobState, events: &[JobEvent]) {
     let Some(spec) = &job.spec else { return };
     for (role, tier, outcome) in events.iter().filter_map(|event| tier_end(job, event)) {
-        metrics::tier_ended(&spec.tenant, (role, tier), outcome);
+        metrics::tier_ended(&spec.tenant, role, tier, outcome);
     }
     for event in events {
         count_call(job, event);

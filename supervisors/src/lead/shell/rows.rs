@@ -43,7 +43,7 @@ impl LeadShell {
                 .key_name()
                 .filter(|_| may_write && table.placement == RowPlacement::Own && !spec.draft)
             {
-                let mut inheritance = writes_of_others(&*ports.store, (job_id, &spec), key, &items).await?;
+                let mut inheritance = writes_of_others(&*ports.store, job_id, &spec, key, &items).await?;
                 Parent::identify_calls(&*ports.store, &ports.roles, &mut inheritance).await?;
                 writes = Some(Arc::new(inheritance));
             }
@@ -108,7 +108,8 @@ async fn items(store: &dyn Store, table: &StoredTable) -> Result<Vec<Arc<Item>>,
 /// Returns the writes of the tenant's other live jobs with the same name and a key.
 async fn writes_of_others(
     store: &dyn Store,
-    (job_id, spec): (JobId, &JobSpec),
+    job_id: JobId,
+    spec: &JobSpec,
     key: &str,
     items: &[Arc<Item>],
 ) -> Result<Inheritance, StoreError> {

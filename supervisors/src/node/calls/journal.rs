@@ -78,7 +78,8 @@ impl CallJournal for Journal {
 impl Journal {
     /// Writes the first frame, with which the task starts. `bodies` are those of the job's bundle.
     pub(super) async fn open(
-        (job_id, spec): (JobId, Arc<JobSpec>),
+        job_id: JobId,
+        spec: Arc<JobSpec>,
         ((plan, author), bodies): ((Plan, String), Vec<Blob>),
         services: &LeadServices,
         progress: JobProgress,

@@ -57,7 +57,8 @@ async fn as_many_receipts_are_looked_at_as_the_bound_allows() {
 
 #[test]
 fn the_knowledge_is_left_alone_when_it_has_failed_as_often_as_the_bound_says() {
-    let (recorded, mut tally) = (Recorded::begin(), Tally::default());
+    let recorded = Recorded::begin();
+    let mut tally = Tally::default();
     for _ in 1..GIVEN_UP_MAX {
         assert!(tally.goes_on_after(true) && tally.goes_on_after(false));
     }

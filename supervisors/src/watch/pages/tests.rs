@@ -28,12 +28,13 @@ async fn a_page_is_read_once_and_grows_with_the_journal() {
     let clock = Arc::new(SystemClock::new());
     let store = SqliteStore::open(folder.path(), clock, StoreOptions::default());
     let store = store.expect("the store opens");
-    let (job_id, last) = (JobId::new(1, 1), FRAMES_MAX as u64);
+    let job_id = JobId::new(1, 1);
+    let last = FRAMES_MAX as u64;
     append(&store, job_id, FRAMES_MAX - 1).await;
 
     let pages = Pages::default();
     let read = async |from_seq| {
-        let read = pages.read(&store, (job_id, from_seq)).await;
+        let read = pages.read(&store, job_id, from_seq).await;
         read.expect("the journal can be read")
     };
     let numbers = |read: VecDeque<Arc<SharedFrame>>| read.iter().map(|frame| frame.seq).collect::<Vec<_>>();
@@ -80,7 +81,8 @@ fn the_oldest_pages_are_let_go_above_the_bound() {
 #[test]
 fn pages_live_as_long_as_a_watcher_reads() {
     let common = CommonPages::default();
-    let (one, other) = (common.join(), common.clone().join());
+    let one = common.join();
+    let other = common.clone().join();
     assert!(Arc::ptr_eq(&one, &other));
     one.keep(1, Vec::new());
     drop((one, other));

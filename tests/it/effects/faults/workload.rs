@@ -142,7 +142,8 @@ pub(super) fn job(tasks: u64) -> Value {
         let items: Vec<String> = numbers.map(|number| format!("task-{number}")).collect();
         json!({ "id": id, "kind": "map", "role": role, "items": items, "after": after })
     };
-    let (calm, first) = (calm_tasks(tasks), ["calm-programs", "calm-models"]);
+    let first = ["calm-programs", "calm-models"];
+    let calm = calm_tasks(tasks);
     json!({
         "name": "writes", "goal": "Write.", "bundle": "work", "model": "fake/m", "shape": "plan",
         "knowledge": { "use": false }, "work": { "workers_max": 6 },

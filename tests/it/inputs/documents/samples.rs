@@ -59,10 +59,8 @@ fn pdf_of(contents: &[String]) -> Vec<u8> {
         objects.push(stream("", content));
     }
     let size = objects.len() + 1;
-    let (mut file, mut table) = (
-        "%PDF-1.4\n".to_owned(),
-        format!("xref\n0 {size}\n0000000000 65535 f \n"),
-    );
+    let mut file = "%PDF-1.4\n".to_owned();
+    let mut table = format!("xref\n0 {size}\n0000000000 65535 f \n");
     for (number, object) in (1..).zip(&objects) {
         writeln!(table, "{:010} 00000 n ", file.len()).expect("a string grows");
         writeln!(file, "{number} 0 obj\n{object}\nendobj").expect("a string grows");
@@ -89,10 +87,8 @@ pub(super) fn workbook(sheet: &str, rows: &[[&str; 2]]) -> Vec<u8> {
         )
         .expect("a string grows");
     }
-    let (main, relations) = (
-        format!("{SCHEMAS}/spreadsheetml/2006/main"),
-        format!("{SCHEMAS}/officeDocument/2006/relationships"),
-    );
+    let main = format!("{SCHEMAS}/spreadsheetml/2006/main");
+    let relations = format!("{SCHEMAS}/officeDocument/2006/relationships");
     let relation = |kind: &str, target: &str| {
         format!(
             r#"<Relationships xmlns="{SCHEMAS}/package/2006/relationships">

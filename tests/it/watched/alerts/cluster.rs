@@ -64,7 +64,7 @@ fn a_node_that_is_cut_off_fires_the_alerts_and_moves_the_panels_of_a_cluster() {
     }
     nodes.add(folder(), SHARED);
     let prometheus = Prometheus::watch(place, [("one", &*nodes[0].health), ("two", &*nodes[1].health)]);
-    let look = || stretched::look(&prometheus, (prometheus.now(), 2));
+    let look = || stretched::look(&prometheus, prometheus.now(), 2);
     let well = look();
     let episode = |fired: &[Fired]| {
         let alerts: Vec<Alert> = fired.iter().map(|[alert, node, _]| [*alert, *node]).collect();
@@ -93,5 +93,5 @@ fn a_node_that_is_cut_off_fires_the_alerts_and_moves_the_panels_of_a_cluster() {
     let mended = look();
     panels::demand_cluster_filled(&prometheus);
     drop(nodes);
-    stretched::judge(promtool, (&[cut, healed], &mended));
+    stretched::judge(promtool, &[cut, healed], &mended);
 }

@@ -230,7 +230,7 @@ pub(super) fn daemon(place: Workplace, provider: &str, more: &str) -> Served {
 }
 
 /// Hands in a job whose agents have this role, one for each item. Answers with its id.
-pub(super) fn hand_in(served: &Served, key: &str, (name, role, agents): (&str, &str, usize)) -> String {
+pub(super) fn hand_in(served: &Served, key: &str, name: &str, role: &str, agents: usize) -> String {
     let items: Vec<String> = (1..=agents).map(|item| format!("Dig hole {item}.")).collect();
     let is_checked = role == "digger";
     let each = json!({
@@ -274,14 +274,14 @@ fn kill(daemons: &mut Daemons, name: &'static str) {
 
 /// Has programs hang, a budget be spent, and a provider fail.
 fn burden(busy: &Served) {
-    hand_in(busy, &busy.admin_key, ("hanging", "sleeper", 2));
+    hand_in(busy, &busy.admin_key, "hanging", "sleeper", 2);
     let poor = busy.key("poor", "developer", "poor");
-    hand_in(busy, &poor, ("dear", "teller", 2));
+    hand_in(busy, &poor, "dear", "teller", 2);
     wait_for("a job that is held back", || {
         let is_held = |job: &Value| job["reason"] == "held";
         jobs(busy).iter().any(is_held).then_some(())
     });
-    hand_in(busy, &busy.admin_key, ("failing", "teller", 16));
+    hand_in(busy, &busy.admin_key, "failing", "teller", 16);
 }
 
 /// Rolls out a version that lacks the role of the jobs, until it is rolled back.
@@ -315,7 +315,7 @@ fn expire(place: &Workplace) {
     let known = Credentials::open(&fleet, Arc::clone(&clock)).expect("it can be read");
     let number = known.expect("it was made").node();
     fs::remove_file(fleet.join("node.pem")).expect("it is there");
-    Credentials::create(&fleet, (number, "one"), clock).expect("its keys are still there");
+    Credentials::create(&fleet, number, "one", clock).expect("its keys are still there");
     fs::rename(fleet.join("authority.key"), place.path(HIDDEN)).expect("it is there");
 }
 
@@ -329,7 +329,7 @@ fn damage(dying: &Served) {
 
 /// Hands in a job whose agents do nothing for four seconds, and waits until the first of them does.
 pub(super) fn begin_naps(served: &Served, agents: usize) {
-    let job_id = hand_in(served, &served.admin_key, ("naps", "napper", agents));
+    let job_id = hand_in(served, &served.admin_key, "naps", "napper", agents);
     let frames = format!("/v1/jobs/{job_id}/frames");
     wait_for("an agent at work", || {
         let told = served.call(("GET", &frames), Some(&served.admin_key), None);
@@ -379,14 +379,14 @@ impl Scene {
             .place
             .run(contribute.iter().chain(&["--source", "rumour"]))
             .ok();
-        hand_in(&misled, &misled.admin_key, ("first", "digger", 120));
+        hand_in(&misled, &misled.admin_key, "first", "digger", 120);
 
         let limits =
             "[serve.at_once]\n\"role:sleeper\" = 1\n[serve.tenants.poor]\nbudget.day = { tokens_out = 55 }\n";
         let busy = daemon(workplace(), &provider, limits);
         let dying = daemon(workplace(), &stuck, &health(1));
         dying.place.run(contribute).ok();
-        hand_in(&dying, &dying.admin_key, ("waiting", "teller", 1));
+        hand_in(&dying, &dying.admin_key, "waiting", "teller", 1);
         let place = workplace();
         install(&place, &issue(&Authority::generate(), 100));
         let disk = Disk::put_in(&place);
@@ -474,7 +474,7 @@ fn faults_of_all_kinds_have_their_alerts() {
     let watched = scene.daemons.iter();
     let watched = watched.map(|(name, served)| (*name, served.health.as_str()));
     let prometheus = Prometheus::watch(place, watched);
-    let look = || stretched::look(&prometheus, (prometheus.now(), 5));
+    let look = || stretched::look(&prometheus, prometheus.now(), 5);
     wait_for("what the knowledge is worth", || {
         let known = prometheus.query("anthill_actors_knowledge_gain_ratio");
         (!known.is_empty()).then_some(())
@@ -486,7 +486,7 @@ fn faults_of_all_kinds_have_their_alerts() {
     for number in 1..=KILLS {
         let misled = &scene.daemons["misled"];
         let name = format!("further-{number}");
-        hand_in(misled, &misled.admin_key, (&name, "digger", 30));
+        hand_in(misled, &misled.admin_key, &name, "digger", 30);
         kill(&mut scene.daemons, "dying");
         faulty.push(look());
     }
@@ -513,7 +513,7 @@ fn faults_of_all_kinds_have_their_alerts() {
         minutes: MINUTES,
         alerts,
     };
-    stretched::judge(promtool, (&[episode], &look()));
+    stretched::judge(promtool, &[episode], &look());
 }
 
 #[test]

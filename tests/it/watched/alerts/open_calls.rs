@@ -21,7 +21,8 @@ fn ids() -> (JobId, ToolCallId) {
 
 /// Writes the job, with one call in doubt and one that waits for approval, to the data of a stopped daemon.
 pub(super) fn add(place: &Workplace) {
-    let ((job_id, call_id), arguments) = (ids(), arguments_blob(&json!({})));
+    let (job_id, call_id) = ids();
+    let arguments = arguments_blob(&json!({}));
     let task_id = TaskId::planning(job_id);
     let spec = serde_json::from_value(json!({ "name": "old", "goal": "Send the mails." }));
     let spec = Arc::new(spec.expect("the spec is complete"));

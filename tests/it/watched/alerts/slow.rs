@@ -145,7 +145,7 @@ fn a_slow_system_has_its_alerts() {
     let watched = daemons.iter();
     let watched = watched.map(|(name, served)| (*name, served.health.as_str()));
     let prometheus = Prometheus::watch(place, watched);
-    let look = || stretched::look(&prometheus, (prometheus.now(), 5));
+    let look = || stretched::look(&prometheus, prometheus.now(), 5);
     let well = look();
 
     let [collections, behind, others @ ..] = FIRED;
@@ -175,7 +175,7 @@ fn a_slow_system_has_its_alerts() {
     wait_patiently(&prometheus, behind);
     let begun = look();
     // The disk stays slow.
-    let job_id = hand_in(slow, &slow.admin_key, ("second", "napper", 4));
+    let job_id = hand_in(slow, &slow.admin_key, "second", "napper", 4);
     slow.place.run(["job", "watch", &job_id, "--quiet"]).ok();
     let lasting = look();
 
@@ -198,5 +198,5 @@ fn a_slow_system_has_its_alerts() {
         minutes: MINUTES,
         alerts: alerts.to_vec(),
     };
-    stretched::judge(promtool, (&[episode], &look()));
+    stretched::judge(promtool, &[episode], &look());
 }

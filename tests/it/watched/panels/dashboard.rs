@@ -161,7 +161,8 @@ impl Dashboard {
 
     /// The rows with their panels, from left to right and from top to bottom.
     fn placed(&self) -> Vec<Value> {
-        let (mut placed, mut top) = (Vec::new(), 0);
+        let mut placed = Vec::new();
+        let mut top = 0;
         for (title, panels) in &self.rows {
             placed.push(json!({
                 "id": placed.len() + 1,
@@ -172,11 +173,14 @@ impl Dashboard {
                 "gridPos": {"x": 0, "y": top, "w": COLUMNS, "h": 1},
             }));
             top += 1;
-            let (mut left, mut height) = (0, 0);
+            let mut left = 0;
+            let mut height = 0;
             for panel in panels {
                 let (w, h) = panel.kind.size();
                 if left + w > COLUMNS || h != height {
-                    (left, top, height) = (0, top + height, h);
+                    left = 0;
+                    top = top + height;
+                    height = h;
                 }
                 let mut json = panel.json(self.name);
                 json["id"] = json!(placed.len() + 1);

@@ -28,7 +28,8 @@ impl Pgbouncer {
             return None;
         };
         let folder = tempfile::tempdir().expect("a temporary folder can be made");
-        let (users, settings) = (folder.path().join("users"), folder.path().join("pgbouncer.ini"));
+        let users = folder.path().join("users");
+        let settings = folder.path().join("pgbouncer.ini");
         let address = free_address();
         // Round-robin over few server connections, each reset after every transaction, exposes any use of session state.
         let text = format!(

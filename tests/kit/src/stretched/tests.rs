@@ -29,11 +29,12 @@ fn counters_go_straight_gauges_stay_and_ages_grow_on() {
     let mended = seen(200.0, [1.0, 5.0, 0.0]);
     let check = |name: &str, expected: [&str; 6]| {
         let name = format!("{name}{{instance=\"one\"}}");
-        let values = values(&name, (slice::from_ref(&episode), &mended));
+        let values = values(&name, slice::from_ref(&episode), &mended);
         let values: Vec<&str> = values.split(' ').collect();
         assert_eq!(values.len(), (WELL + minutes + MENDED) as usize);
         // The second look lies in the middle, and the others at the ends.
-        let (first, last) = (WELL, WELL + minutes - 1);
+        let first = WELL;
+        let last = WELL + minutes - 1;
         let minutes = [first - 1, first, first + 18, first + 37, last, last + 1];
         let values = minutes.map(|minute| values[minute as usize]);
         assert_eq!(values, expected, "{name}");

@@ -170,7 +170,8 @@ impl Walk {
     pub(super) fn truth(&self) -> f64 {
         let params = Params::default();
         let end = self.gain.len() as u64;
-        let (mut sum, mut weights) = (0.0, 0.0);
+        let mut sum = 0.0;
+        let mut weights = 0.0;
         for (number, (gain, _)) in self
             .gain
             .iter()

@@ -25,10 +25,8 @@ fn a_world_is_the_same_for_the_same_seed() {
 
 #[test]
 fn a_fleet_that_gossips_learns_much_faster_than_nodes_alone() {
-    let (fleet, alone) = (
-        regret(&small(), Learners::Fleet),
-        regret(&small(), Learners::Isolated),
-    );
+    let fleet = regret(&small(), Learners::Fleet);
+    let alone = regret(&small(), Learners::Isolated);
     assert!(fleet * 2.0 < alone, "{fleet} {alone}");
     let central = regret(&small(), Learners::Central);
     assert!(fleet < central * 1.5, "{fleet} {central}");
@@ -37,10 +35,8 @@ fn a_fleet_that_gossips_learns_much_faster_than_nodes_alone() {
 #[test]
 fn without_messages_a_fleet_is_nodes_alone() {
     let silent = World { loss: 1.0, ..small() };
-    let (fleet, alone) = (
-        regret(&silent, Learners::Fleet),
-        regret(&small(), Learners::Isolated),
-    );
+    let fleet = regret(&silent, Learners::Fleet);
+    let alone = regret(&small(), Learners::Isolated);
     assert!(fleet > alone * 0.8, "{fleet} {alone}");
 }
 
@@ -50,10 +46,8 @@ fn one_of_ours_loses_less_than_the_textbooks_learner() {
         tasks_per_node: 600,
         ..small()
     };
-    let (ours, textbook) = (
-        regret(&world, Learners::Single),
-        regret(&world, Learners::Central),
-    );
+    let ours = regret(&world, Learners::Single);
+    let textbook = regret(&world, Learners::Central);
     assert!(ours < textbook * 0.95, "{ours} {textbook}");
 }
 

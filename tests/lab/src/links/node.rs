@@ -94,10 +94,21 @@ impl<'a> Node<'a> {
         let address = listener.local_addr().map_err(told)?.to_string();
         let origin = part.origin();
         let name = format!("node-{}", origin.node);
-        let (folder, who) = (&birth.folder, (origin.node, name.as_str()));
+        let folder = &birth.folder;
+
         let credentials = match &birth.entry {
-            None => Credentials::create(folder, who, Arc::clone(&clock)),
-            Some((keeper, token)) => Box::pin(join(folder, (keeper, token), who, Arc::clone(&clock))).await,
+            None => Credentials::create(folder, origin.node, &name, Arc::clone(&clock)),
+            Some((keeper, token)) => {
+                Box::pin(join(
+                    folder,
+                    keeper,
+                    token,
+                    origin.node,
+                    &name,
+                    Arc::clone(&clock),
+                ))
+                .await
+            }
         };
         let credentials = credentials.map_err(told)?;
         let ends = Timestamp(clock.now().0 + TOKEN_MS);

@@ -121,7 +121,8 @@ fn measure(
             };
             // Once for nothing, so that no compressor pays for cold pages.
             Codec::Zstd(3).pack(&data).map_err(defect)?;
-            let (mut bytes, mut millis) = (Vec::new(), Vec::new());
+            let mut bytes = Vec::new();
+            let mut millis = Vec::new();
             for codec in CODECS {
                 let began = mono();
                 let left = codec.pack(&data).map_err(defect)?;
@@ -157,7 +158,8 @@ fn kinds() -> Vec<(String, Vec<PathBuf>)> {
 }
 
 fn files_below(folder: &Path) -> Vec<PathBuf> {
-    let (mut open, mut files) = (vec![folder.to_owned()], Vec::new());
+    let mut open = vec![folder.to_owned()];
+    let mut files = Vec::new();
     while let Some(folder) = open.pop() {
         let Ok(entries) = fs::read_dir(&folder) else {
             continue;

@@ -18,7 +18,8 @@ fn small() -> World {
 #[test]
 fn what_one_node_praises_is_chosen_by_the_credulous() {
     let bad = |learners: Learners| (0..4).map(|seed| small().run(learners, seed).bad).sum::<f64>();
-    let (ours, credulous) = (bad(Learners::Fleet), bad(Learners::Credulous));
+    let ours = bad(Learners::Fleet);
+    let credulous = bad(Learners::Credulous);
     assert!(ours * 1.5 < credulous, "{ours} {credulous}");
 }
 

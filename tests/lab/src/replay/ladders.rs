@@ -193,7 +193,8 @@ impl Sets {
         orders[0].0.cost = 0.0;
         for (set, costs) in self.open_costs.iter().enumerate() {
             for (arm, cost) in costs.iter().enumerate().filter(|(arm, _)| set & (1 << arm) == 0) {
-                let (cost, larger) = (orders[set].0.cost + cost, set | (1 << arm));
+                let cost = orders[set].0.cost + cost;
+                let larger = set | (1 << arm);
                 if cost < orders[larger].0.cost {
                     orders[larger].1 = [orders[set].1.as_slice(), &[arm]].concat();
                     orders[larger].0.cost = cost;

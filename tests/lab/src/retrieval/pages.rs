@@ -169,7 +169,10 @@ impl ReadContext {
 
 /// The arguments of a request, quotes taken off and escapes resolved.
 fn arguments(rest: &str) -> Vec<String> {
-    let (mut arguments, mut current, mut quoted, mut is_open) = (Vec::new(), String::new(), false, false);
+    let mut arguments = Vec::new();
+    let mut current = String::new();
+    let mut quoted = false;
+    let mut is_open = false;
     let mut chars = rest.chars().peekable();
     while let Some(c) = chars.next() {
         match c {
@@ -300,7 +303,8 @@ fn without(text: &str, sentence: &str) -> String {
         return text.to_owned();
     }
     let lower = text.to_ascii_lowercase();
-    let (mut kept, mut at) = (String::with_capacity(text.len()), 0);
+    let mut kept = String::with_capacity(text.len());
+    let mut at = 0;
     while let Some(place) = lower[at..].find(&wanted) {
         kept.push_str(&text[at..at + place]);
         at += place + wanted.len();

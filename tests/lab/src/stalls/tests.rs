@@ -16,7 +16,9 @@ fn the_detector_finds_most_circles_and_stops_few_others() {
 
 #[test]
 fn a_seed_makes_the_same_records_of_every_kind() {
-    let (one, again, other) = (World::of(7), World::of(7), World::of(8));
+    let one = World::of(7);
+    let again = World::of(7);
+    let other = World::of(8);
     assert_eq!(one.0, again.0);
     assert_ne!(one.0, other.0);
     for kind in Kind::HEALTHY.into_iter().chain(Kind::STALLED) {

@@ -209,7 +209,8 @@ impl Record<'_> {
 
     fn corrects(&mut self) {
         for _ in 0..2 + self.lots.below(4) {
-            let (answer, reason) = (self.lots.below(3), self.lots.below(3));
+            let answer = self.lots.below(3);
+            let reason = self.lots.below(3);
             self.refuse(answer, reason);
             if self.is(0.5) {
                 self.read_another();

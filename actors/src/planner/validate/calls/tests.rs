@@ -71,15 +71,16 @@ fn plan(changed: &Value) -> Plan {
 
 #[track_caller]
 fn check(changed: &Value, expected: &str) {
-    let flaws = validate(&plan(changed), &spec(), (&roles(), 1));
+    let flaws = validate(&plan(changed), &spec(), &roles(), 1);
     let is_told = flaws.iter().any(|flaw| flaw.message.starts_with(expected));
     assert!(is_told, "expected `{expected}`, found {flaws:#?}");
 }
 
 #[test]
 fn a_call_is_accepted_and_gets_the_role_of_its_tool() {
-    let (roles, written) = (roles(), plan(&json!({})));
-    assert_eq!(validate(&written, &spec(), (&roles, 1)), []);
+    let roles = roles();
+    let written = plan(&json!({}));
+    assert_eq!(validate(&written, &spec(), &roles, 1), []);
     let (expanded, _) = expand(&written, roles.bundle());
     let call = expanded.node("add").expect("it is there");
     assert_eq!(call.role.as_deref(), Some("tool:sum"));
@@ -94,7 +95,8 @@ fn a_model_is_shown_calls_only_where_there_is_a_tool() {
         contract.schema.schema["properties"]["nodes"]["items"]["properties"].clone()
     };
     let is_kind = |node: &Value| node["kind"]["oneOf"].to_string().contains("\"tool\"");
-    let (with_tool, without) = (node(&roles()), node(testing::roles()));
+    let with_tool = node(&roles());
+    let without = node(testing::roles());
     for key in ["tool", "given", "take"] {
         assert!(with_tool[key].is_object() && without[key].is_null(), "{key}");
     }
@@ -172,9 +174,10 @@ fn a_call_must_give_its_tool_what_it_requires() {
 #[test]
 fn a_tool_of_the_node_is_called_like_one_of_the_bundle() {
     let search = |take: &Value| json!({"tool": "search", "given": {}, "take": take});
-    let (roles, written) = (roles(), plan(&search(&json!({"query": "read#/title"}))));
-    assert_eq!(validate(&written, &spec(), (&roles, 1)), []);
-    let without_documents = validate(&written, &spec(), (&roles, 0));
+    let roles = roles();
+    let written = plan(&search(&json!({"query": "read#/title"})));
+    assert_eq!(validate(&written, &spec(), &roles, 1), []);
+    let without_documents = validate(&written, &spec(), &roles, 0);
     assert_eq!(
         without_documents[0].message,
         "the plan reads documents, but the job has none"

@@ -16,7 +16,8 @@ const END: Timestamp = Timestamp(4_102_444_800_000);
 #[test]
 fn a_certificate_is_taken_with_its_own_key_alone() {
     let authority = Authority::generate();
-    let (one, other) = (authority.issue(END), authority.issue(END));
+    let one = authority.issue(END);
+    let other = authority.issue(END);
     let check = |[certificate, key]: [&str; 2], expected: Result<Timestamp, &str>| {
         let read = Certificate::read(certificate.as_bytes(), key.as_bytes());
         match expected {

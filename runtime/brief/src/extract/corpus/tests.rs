@@ -61,10 +61,8 @@ fn answers(question: &str, documents: &[(&str, &str)]) -> Vec<String> {
 
 #[test]
 fn a_term_weighs_by_its_rarity_in_all_documents() {
-    let (kiln, glaze) = (
-        "The kiln is in the yard of the school.",
-        "The glaze is in the shed of the school.",
-    );
+    let kiln = "The kiln is in the yard of the school.";
+    let glaze = "The glaze is in the shed of the school.";
     for (common, expected) in [
         ("Nobody may touch the old kiln after dark.\n", glaze),
         ("Nobody may touch the old glaze after dark.\n", kiln),

@@ -35,7 +35,8 @@ fn no_title_stands_twice() {
 
 #[test]
 fn no_title_is_longer_than_the_bound() {
-    let (whole, longer) = ("é".repeat(TITLE_CHARS_MAX), "é".repeat(TITLE_CHARS_MAX + 1));
+    let whole = "é".repeat(TITLE_CHARS_MAX);
+    let longer = "é".repeat(TITLE_CHARS_MAX + 1);
     assert!(of_heading(&whole).is_some());
     assert_eq!(of_heading(&longer), None);
     for path in [whole, longer] {

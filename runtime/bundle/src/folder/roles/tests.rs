@@ -145,7 +145,8 @@ fn each_agent_of_a_folder_gets_a_name_and_a_plan() {
 #[test]
 fn a_manifest_is_optional_where_there_is_a_role() {
     assert_eq!(agent("name: audit").bundle.usual_plan(0), "audit");
-    let (one, two) = (("roles/a.md", "---\nmodel: x\n---\n"), ("roles/b.md", "Do it."));
+    let one = ("roles/a.md", "---\nmodel: x\n---\n");
+    let two = ("roles/b.md", "Do it.");
     let readme = ("roles/README.md", "# Roles\n");
     for files in [
         &[one, two, readme][..],

@@ -96,7 +96,8 @@ impl Reader<'_> {
 
     /// Returns how the idempotency key reaches the tool.
     pub(super) fn key(&mut self, source: &Source<'_>, run: &ToolRun) -> Option<ToolKey> {
-        let (file, line) = (source.file, source.at("key"));
+        let file = source.file;
+        let line = source.at("key");
         let (example, seconds_max) = match run {
             ToolRun::Http(http) => (r#"header = "Idempotency-Key""#, http.seconds_max),
             ToolRun::Program(program) => (r#"variable = "IDEMPOTENCY_KEY""#, program.seconds_max),
@@ -165,7 +166,8 @@ impl Reader<'_> {
 
     /// Returns the probe of a tool that runs like this.
     pub(super) fn probe(&mut self, source: &Source<'_>, of: &ToolRun) -> Option<Probe> {
-        let (file, line) = (source.file, source.at("probe"));
+        let file = source.file;
+        let line = source.at("probe");
         let probe = match (&file.probe, file.effect.0) {
             (Some(probe), EffectClass::ProbeableWrite) => probe,
             (Some(_), _) => {

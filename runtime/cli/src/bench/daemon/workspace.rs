@@ -64,8 +64,12 @@ pub async fn workspace(options: &DaemonOptions) -> Result<WorkspaceCost, UserErr
         ],
     )?;
     let subject = Subject::start(&options.program, folder.path(), "data").await?;
-    let (project, colony, n) = (folder.path().join("project"), &subject.colony, options.common.n);
-    let (clock, mut turns, mut version_bytes) = (SystemClock::new(), Vec::new(), 0);
+    let project = folder.path().join("project");
+    let colony = &subject.colony;
+    let n = options.common.n;
+    let clock = SystemClock::new();
+    let mut turns = Vec::new();
+    let mut version_bytes = 0;
     for repetition in 0..=options.common.repetitions {
         let mut times = [0.0; 2];
         for (index, commands) in [1, 1 + COMMANDS].into_iter().enumerate() {

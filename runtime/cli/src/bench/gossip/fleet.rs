@@ -169,7 +169,7 @@ impl Fleet {
             if keeper.is_none() {
                 keeper = Some((credentials.clone(), address.clone()));
             }
-            Box::pin(fleet.add(credentials, (listener, address))).await?;
+            Box::pin(fleet.add(credentials, listener, address)).await?;
         }
         fleet.wait_for_links().await?;
         Ok(fleet)
@@ -181,21 +181,23 @@ impl Fleet {
         number: u64,
         keeper: Option<&(Credentials, String)>,
     ) -> Result<Credentials, UserError> {
-        let (name, clock) = (name_of(number), Arc::clone(&self.clock));
+        let name = name_of(number);
+        let clock = Arc::clone(&self.clock);
         let folder = self.folder.path().join(&name).join(FOLDER);
         let Some((keeper, address)) = keeper else {
-            return Credentials::create(&folder, (number, &name), clock);
+            return Credentials::create(&folder, number, &name, clock);
         };
         let ends = Timestamp(clock.now().0 + TOKEN_MS);
         let token = keeper.create_token(ends, None, Rights::default())?;
-        join(&folder, (address, &token), (number, &name), clock).await
+        join(&folder, address, &token, number, &name, clock).await
     }
 
     /// Starts a node that has joined.
     async fn add(
         &mut self,
         credentials: Credentials,
-        (listener, address): (TcpListener, String),
+        listener: TcpListener,
+        address: String,
     ) -> Result<(), UserError> {
         let number = credentials.node();
         let store: Arc<dyn KnowledgeStore> = if self.is_on_disk {
@@ -314,7 +316,8 @@ impl Fleet {
 
     /// Has the next run end well on the node at this place, and waits until all others see that.
     pub(super) async fn conclude(&mut self, place: usize) -> Result<Seen, UserError> {
-        let (run, own) = (self.runs, &self.nodes[place]);
+        let run = self.runs;
+        let own = &self.nodes[place];
         self.runs += 1;
         let receipt = own.knowledge.recall(question(run)).await?;
         let others = self.nodes.iter().enumerate().filter(|(other, _)| *other != place);
@@ -327,7 +330,8 @@ impl Fleet {
         let mut looking = JoinSet::new();
         looking.spawn(try_join_all(looks));
         let sent_before = own.carrier.sent_bytes.load(Ordering::Relaxed);
-        let (began, at) = (self.clock.mono(), self.clock.now());
+        let began = self.clock.mono();
+        let at = self.clock.now();
         let concluding = async {
             own.knowledge.conclude(success(receipt, at)).await?;
             Ok::<Duration, UserError>(self.clock.mono().saturating_sub(began))

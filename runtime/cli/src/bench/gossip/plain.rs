@@ -30,7 +30,8 @@ impl PlainConnections {
         let listener = listener.map_err(broken)?;
         let address = listener.local_addr().map_err(broken)?;
         let (has_read, read) = mpsc::channel(count.max(1));
-        let (mut streams, mut readers) = (Vec::with_capacity(count), JoinSet::new());
+        let mut streams = Vec::with_capacity(count);
+        let mut readers = JoinSet::new();
         for _ in 0..count {
             let connecting = try_join(TcpStream::connect(address), listener.accept());
             let (stream, (other_end, _)) = connecting.await.map_err(broken)?;

@@ -65,7 +65,8 @@ pub struct ServedAgents {
 
 /// Measures a job of no-op tasks.
 pub(super) async fn tasks(pair: &Pair, options: &ServeOptions) -> Result<ServedTasks, UserError> {
-    let (n, parallel) = (options.common.n, options.common.parallel);
+    let n = options.common.n;
+    let parallel = options.common.parallel;
     let job = |_: &Path| noop_job(n, parallel).map(|job| vec![job]);
     let measuring = |host| measure(pair, host, &job);
     let turns = by_turns(options.common.repetitions, HOSTS, measuring).await?;
@@ -110,7 +111,8 @@ async fn measure(
     jobs: &impl Fn(&Path) -> Result<Vec<JobSpec>, UserError>,
 ) -> Result<Taken, UserError> {
     let specs = jobs(&pair.documents(host))?;
-    let (before, before_around) = (pair.cpu_times(), pair.server.cpu_seconds().await);
+    let before = pair.cpu_times();
+    let before_around = pair.server.cpu_seconds().await;
     let runs = specs.into_iter().map(|spec| pair.run(host, spec));
     let wall = all_at_once(&pair.embedded.clock, runs).await?;
     pair.settle(host).await?;

@@ -69,7 +69,7 @@ pub(super) async fn start(pair: &Pair, options: &ServeOptions) -> Result<Start, 
 async fn ready_ms(pair: &Pair, options: &ServeOptions, data_dir: &Path) -> Result<f64, UserError> {
     let clock = &pair.embedded.clock;
     let began = clock.mono();
-    let daemon = Daemon::start(&options.program, (&pair.config, data_dir)).await?;
+    let daemon = Daemon::start(&options.program, &pair.config, data_dir).await?;
     daemon.wait_ready().await?;
     let took = clock.mono().saturating_sub(began);
     daemon.end().await?;
@@ -92,7 +92,8 @@ async fn leave_open(pair: &Pair, data_dir: &Path, jobs: usize) -> Result<(), Use
     let submitted: Arc<[JobEvent]> = Arc::from([JobEvent::JobSubmitted { spec: Arc::new(spec) }]);
     let holder = NodeId::new(clock.now().0, random());
     let write = |()| async {
-        let (now, events) = (clock.now(), Arc::clone(&submitted));
+        let now = clock.now();
+        let events = Arc::clone(&submitted);
         let job_id = JobId::new(now.0, random());
         let lease = store.take_lease(job_id, holder).await?;
         let append = Append {

@@ -93,8 +93,10 @@ fn answer(
         let Some(place) = Workplace::with_daemon(&setting).await? else {
             return run::go_on(
                 &setting,
-                (calls[0].row.job_id, Continuation::Calls(answers)),
-                (audience, console),
+                calls[0].row.job_id,
+                Continuation::Calls(answers),
+                audience,
+                console,
             )
             .await;
         };

@@ -14,7 +14,7 @@ use anthill_store::{SqliteStore, StoreOptions};
 use super::*;
 
 /// Writes the only frame of a job.
-async fn write(store: &SqliteStore, job_id: JobId, (events, blobs): (Vec<JobEvent>, Vec<Blob>)) {
+async fn write(store: &SqliteStore, job_id: JobId, events: Vec<JobEvent>, blobs: Vec<Blob>) {
     let spec = serde_json::from_value(json!({ "name": "notes", "goal": "What is still to do?" }));
     let submitted = JobEvent::JobSubmitted {
         spec: Arc::new(spec.expect("the spec is complete")),
@@ -55,7 +55,7 @@ async fn work_is_read_in_the_job_that_has_done_it_as_long_as_that_is_there() {
     let reader = |job_id| TaskId::derive(job_id, "read", None);
     let posted = [1, 2].into_iter().zip(&bodies);
     let posted = posted.map(|(number, body)| version(reader(maker), number, body));
-    write(&store, maker, (posted.collect(), bodies.to_vec())).await;
+    write(&store, maker, posted.collect(), bodies.to_vec()).await;
     let reused = [gone, maker].into_iter().zip(0..);
     let reused = reused.map(|(job_id, index)| JobEvent::TaskSucceeded {
         task_id: TaskId::derive(taker, "read", Some(index)),
@@ -68,14 +68,14 @@ async fn work_is_read_in_the_job_that_has_done_it_as_long_as_that_is_there() {
         }),
         memo: None,
     });
-    write(&store, taker, (reused.collect(), Vec::new())).await;
+    write(&store, taker, reused.collect(), Vec::new()).await;
 
     let jobs = recorded(Arc::new(store), Arc::new(SystemClock::new()), Arc::new(|| false));
     let all = held(&*jobs, taker).await.expect("what is gone is left out");
     let from: Vec<Option<JobId>> = all.iter().map(|held| held.reused_from).collect();
     assert_eq!(from, [Some(maker); 2]);
     let id = taker.to_string();
-    let found = versions_of(&*jobs, (&id, "notes")).await;
+    let found = versions_of(&*jobs, &id, "notes").await;
     let (named_in, versions) = found.expect("there is one artifact");
     for (version, body) in versions.iter().zip(&bodies) {
         let read = jobs.body(named_in, version.version.body).await;

@@ -32,14 +32,17 @@ struct Row {
 /// Installs the packages that the servers' commands would download.
 pub(super) fn install(common: &Common, dir: &Path, console: &mut Console) -> Result<u8, Failure> {
     let client = client(&common.begin(None)?.config);
-    let (mut rows, mut problems) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut problems = Vec::new();
     for server in bundles::read_servers(dir)?.0.servers {
         let package = client.package(&server).unwrap_or_else(|problem| {
             problems.push(problem);
             None
         });
         let Some(package) = package else { continue };
-        let (name, specs, folder) = (&server.name, package.specs.join(" "), package.folder.display());
+        let name = &server.name;
+        let specs = package.specs.join(" ");
+        let folder = package.folder.display();
         match package.install(dir) {
             Err(problem) => problems.push(format!("cannot install the MCP server `{name}`: {problem}")),
             Ok(is_new) => {
@@ -68,7 +71,9 @@ pub(super) fn lock(
 ) -> Result<u8, Failure> {
     let (reading, old) = bundles::read_servers(dir)?;
     let client = client(&common.begin(None)?.config);
-    let (files, mut new, mut problems) = (Arc::new(reading.files), Lock::default(), Vec::new());
+    let files = Arc::new(reading.files);
+    let mut new = Lock::default();
+    let mut problems = Vec::new();
     // A disabled server keeps the effects that a person has chosen.
     let named = old
         .servers

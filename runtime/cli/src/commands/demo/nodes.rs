@@ -54,7 +54,8 @@ impl DemoNode {
     fn configure(&self) -> Result<SocketAddr, UserError> {
         let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|listener| listener.local_addr());
         let fleet = free.map_err(|error| failed("find a free port", &error))?;
-        let (name, servers) = (self.name, self.servers);
+        let name = self.name;
+        let servers = self.servers;
         // A random control group would give some runs no lessons, and one person both submits and approves.
         let config = format!(
             r#"

@@ -87,7 +87,8 @@ fn health(health: &Health, call: &Call) -> Vec<Check> {
         warnings,
         identity_providers,
     } = health;
-    let (up, jobs) = (words::time(*up_ms), words::counted(*jobs, "job"));
+    let up = words::time(*up_ms);
+    let jobs = words::counted(*jobs, "job");
     let about = format!("version {version}, up for {up}, running {jobs}");
     let verdict = if hindrances.is_empty() {
         Check::new("health", Verdict::Good, "all components are healthy")
@@ -147,7 +148,8 @@ fn held(hold: &Hold, call: &Call) -> Check {
 }
 
 fn degraded(row: &Degradation, call: &Call) -> Check {
-    let (level, since) = (in_words(row.level), words::moment(row.since));
+    let level = in_words(row.level);
+    let since = words::moment(row.since);
     let detail = format!("{} at level {level}, by {} since {since}", row.scope, row.by);
     let detail = with_reason(detail, &row.because);
     let next = format!("degrade 0 {}{}", row.scope, option_for(row.tenant.as_ref()));
@@ -172,7 +174,8 @@ fn with_reason(detail: String, because: &str) -> String {
 /// A tenant that has spent nine tenths of a budget: its next call may be refused, because it could cost more than is left.
 fn at_limit(row: &TenantRow, call: &Call) -> Option<Check> {
     let (period, dimension) = nearly_spent(&row.budget, [&row.hour, &row.today, &row.month])?;
-    let (period, reload) = (period.as_str(), call.command("reload"));
+    let period = period.as_str();
+    let reload = call.command("reload");
     let detail = format!(
         "its {dimension} budget for this {period} is exhausted or nearly exhausted: its jobs wait until the period ends, or \
          until you raise `serve.tenants.{}.budget.{period}` and run `{reload}`",
@@ -188,8 +191,10 @@ fn at_limit(row: &TenantRow, call: &Call) -> Option<Check> {
 /// A tenant that may not begin another job, because its jobs take all the room that they may.
 fn full(row: &TenantRow, call: &Call) -> Option<Check> {
     row.bytes_max.filter(|most| row.bytes >= *most)?;
-    let (taken, tenant) = (on_disk(row), &row.tenant);
-    let (gc, reload) = (call.command("gc"), call.command("reload"));
+    let taken = on_disk(row);
+    let tenant = &row.tenant;
+    let gc = call.command("gc");
+    let reload = call.command("reload");
     let detail = format!(
         "its jobs use {taken} on disk; new jobs are rejected until `{gc}` removes finished ones, or you raise \
          `serve.tenants.{tenant}.jobs_bytes_max` and run `{reload}`"

@@ -77,7 +77,8 @@ async fn ask(
         let reply = provider
             .complete(Arc::new(request), Arc::new(|_| {}), Arc::new(AtOnce))
             .await?;
-        let (error, is_final) = (reply.error().cloned(), reply.stop != StopReason::End);
+        let error = reply.error().cloned();
+        let is_final = reply.stop != StopReason::End;
         replies.push(reply);
         if is_final {
             return error.map_or(Ok(()), Err);

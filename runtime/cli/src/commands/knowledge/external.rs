@@ -37,7 +37,8 @@ pub(super) async fn recall(
         console.line(format!("option: {option}"))?;
     }
     for (line, lesson) in recalled.text.lines().zip(&recalled.lessons) {
-        let ([low, high], gain) = (lesson.interval.map(signed), signed(lesson.gain));
+        let [low, high] = lesson.interval.map(signed);
+        let gain = signed(lesson.gain);
         console.line(format!(
             "{line}  (gain {gain}, 95% interval {low} to {high}, {:.0} runs)",
             lesson.runs

@@ -26,7 +26,8 @@ const MARK: &str = "  generator: anthill";
 
 pub(super) async fn export(
     knowledge: &dyn KnowledgeReads,
-    (scope, out): (&ScopePath, &Path),
+    scope: &ScopePath,
+    out: &Path,
     console: &mut Console,
 ) -> Result<u8, Failure> {
     let lines = lessons(knowledge, scope).await?;
@@ -40,7 +41,8 @@ pub(super) async fn export(
          metadata:\n{MARK}\n---\n\n# Lessons for `{scope}`\n\nEach gain is the estimated change in score, from 0 to 1.\n\n{}",
         lines.concat()
     );
-    let (folder, unwritable) = (out.join(&name), |problem: &dyn std::fmt::Display| {
+    let folder = out.join(&name);
+    let unwritable = |problem: &dyn std::fmt::Display| {
         UserError::new(
             &codes::DATA_NOT_WRITABLE,
             format!(
@@ -48,7 +50,7 @@ pub(super) async fn export(
                 out.display()
             ),
         )
-    });
+    };
     let file = folder.join("SKILL.md");
     if std::fs::read(&file).is_ok_and(|old| !String::from_utf8_lossy(&old).contains(MARK)) {
         let message = format!(
@@ -81,7 +83,8 @@ async fn lessons(knowledge: &dyn KnowledgeReads, scope: &ScopePath) -> Result<Ve
     };
     let mut rows = knowledge.signals(filter).await?;
     rows.sort_by_key(|row| !row.pinned);
-    let (mut lines, mut covered) = (Vec::new(), BTreeSet::new());
+    let mut lines = Vec::new();
+    let mut covered = BTreeSet::new();
     for row in &rows {
         if let SignalBody::Text { text } = &row.body
             && lines.len() < LESSONS_MAX

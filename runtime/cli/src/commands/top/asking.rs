@@ -255,17 +255,19 @@ async fn rows(jobs: &dyn JobReads, wanted: &Wanted, now: Timestamp) -> Result<Ro
                 },
                 ..JobFilter::default()
             };
-            page(jobs, (filter, search), (wanted, now)).await
+            page(jobs, filter, search, wanted, now).await
         }
-        Part::Tasks { job_id, from } => open(jobs, (*job_id, *from), wanted).await,
+        Part::Tasks { job_id, from } => open(jobs, *job_id, *from, wanted).await,
         Part::Nothing => Ok(Rows::Nothing),
     }
 }
 
 async fn page(
     jobs: &dyn JobReads,
-    (filter, search): (JobFilter, &str),
-    (wanted, now): (&Wanted, Timestamp),
+    filter: JobFilter,
+    search: &str,
+    wanted: &Wanted,
+    now: Timestamp,
 ) -> Result<Rows, UserError> {
     let read_max = filter.rows_max;
     let mut found = jobs.list(filter).await?;
@@ -295,7 +297,7 @@ fn is_found(row: &JobRow, search: &str) -> bool {
     texts.iter().any(|text| text.to_lowercase().contains(&search))
 }
 
-async fn open(jobs: &dyn JobReads, (job_id, from): (JobId, u64), wanted: &Wanted) -> Result<Rows, UserError> {
+async fn open(jobs: &dyn JobReads, job_id: JobId, from: u64, wanted: &Wanted) -> Result<Rows, UserError> {
     let view = match jobs.show(job_id).await {
         Err(problem) if problem.code == &codes::JOB_NOT_FOUND => return Ok(Rows::Tasks(None)),
         view => view?,

@@ -52,7 +52,8 @@ const SEQUENCES: [(&str, Key); 15] = [
 /// The keys in some bytes of a terminal, which sends all bytes of a key at once.
 pub(super) fn pressed(bytes: &[u8]) -> Vec<Key> {
     let text = String::from_utf8_lossy(bytes);
-    let (mut rest, mut keys) = (&*text, Vec::new());
+    let mut rest = &*text;
+    let mut keys = Vec::new();
     while let Some(letter) = rest.chars().next() {
         let known = SEQUENCES.iter().find(|(sequence, _)| rest.starts_with(*sequence));
         rest = if let Some((sequence, key)) = known {

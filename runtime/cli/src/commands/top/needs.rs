@@ -42,7 +42,7 @@ impl Need {
     }
 
     /// Returns the calls in one state, and the command that lists them if there may be more.
-    fn of_calls(calls: &[CallView], (state, list): (CallState, &str), call: &Call) -> Vec<Self> {
+    fn of_calls(calls: &[CallView], state: CallState, list: &str, call: &Call) -> Vec<Self> {
         let words = view::call::state(state);
         let need = |view: &CallView| {
             let arguments = exact::preview(&view.arguments, ARGUMENTS_CHARS);
@@ -72,7 +72,7 @@ impl Need {
     }
 
     /// A job that has paused, and how many more have over the same.
-    fn of_jobs((job, more): (&JobView, u64), call: &Call) -> Self {
+    fn of_jobs(job: &JobView, more: u64, call: &Call) -> Self {
         let row = &job.row;
         let reason = row.reason.map(|reason| reason.to_string());
         let what = row.detail.clone().or(reason);
@@ -124,7 +124,7 @@ pub(super) fn needs(answers: &Answers, call: &Call) -> Vec<Need> {
         (CallState::InDoubt, "effect list --state in_doubt"),
         (CallState::Waiting, "approval list"),
     ];
-    let calls = lists.map(|list| Need::of_calls(&answers.calls, list, call));
+    let calls = lists.map(|(state, list)| Need::of_calls(&answers.calls, state, list, call));
     // A job that waits only for its calls is represented by them.
     let is_listed = |job: &JobView| ledger::is_parked(job.row.reason) && !answers.calls.is_empty();
     let waiting = answers
@@ -133,7 +133,9 @@ pub(super) fn needs(answers: &Answers, call: &Call) -> Vec<Need> {
         .filter(|job| waits_for_person(job) && !is_listed(job));
     let (asking, stopped): (Vec<&JobView>, Vec<&JobView>) = waiting.partition(asks);
     let paused = joined(asking.into_iter().chain(stopped));
-    let paused = paused.into_iter().map(|jobs| Need::of_jobs(jobs, call));
+    let paused = paused
+        .into_iter()
+        .map(|(job, more)| Need::of_jobs(job, more, call));
     let still = answers.still.iter().filter_map(|job| Need::of_still(job, call));
     found(Verdict::Failure)
         .chain(calls.into_iter().flatten())
@@ -156,7 +158,8 @@ fn waits_for_person(job: &JobView) -> bool {
 
 /// Jobs that have stopped over the same as one: the first of them, and how many more there are.
 fn joined<'a>(jobs: impl Iterator<Item = &'a JobView>) -> Vec<(&'a JobView, u64)> {
-    let (mut joined, mut places) = (Vec::<(&JobView, u64)>::new(), BTreeMap::new());
+    let mut joined = Vec::<(&JobView, u64)>::new();
+    let mut places = BTreeMap::new();
     for job in jobs {
         let place = cause(&job.row).map(|cause| *places.entry(cause).or_insert(joined.len()));
         match place.and_then(|place| joined.get_mut(place)) {

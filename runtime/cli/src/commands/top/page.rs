@@ -102,7 +102,8 @@ fn job_columns(page: &JobPage) -> [Column; 8] {
 
 /// The page on a screen of this size.
 pub(super) fn render(state: &State, area: Rect) -> Text<'static> {
-    let (width, height) = (usize::from(area.width), usize::from(area.height));
+    let width = usize::from(area.width);
+    let height = usize::from(area.height);
     let mut lines = head(state, width);
     if state.mode == Mode::Helping {
         lines.extend(HELP.map(Line::from));
@@ -126,7 +127,8 @@ pub(super) fn plain(told: &Told, page: &JobPage) -> Vec<String> {
     };
     let mut lines = vec![Line::from(title(told))];
     lines.extend(told.needs.iter().map(told_of).map(Line::from));
-    let (tenant_rows, node_rows) = (told.report.tenants.as_deref(), told.report.nodes.as_deref());
+    let tenant_rows = told.report.tenants.as_deref();
+    let node_rows = told.report.nodes.as_deref();
     let job_columns = job_columns(page);
     for (columns, rows) in [
         (&job_columns[..], Some(jobs(page, told.at))),
@@ -135,7 +137,7 @@ pub(super) fn plain(told: &Told, page: &JobPage) -> Vec<String> {
     ] {
         let Some(rows) = rows else { continue };
         lines.push(Line::default());
-        lines.extend(table::lines(columns, rows, (None, room)));
+        lines.extend(table::lines(columns, rows, None, room));
     }
     lines
         .into_iter()
@@ -216,10 +218,10 @@ fn told_of(need: &Need) -> String {
 
 /// The list that is shown, or the job that is open.
 fn body(state: &State, room: Room) -> Vec<Line<'static>> {
-    let place = (Some(state.mark()), room);
+    let cursor = Some(state.mark());
     if let Some(open) = &state.open {
         return match &open.job {
-            Some(job) => open_job(job, &state.call, place),
+            Some(job) => open_job(job, &state.call, cursor, room),
             None => vec![Line::from("loading the job")],
         };
     }
@@ -227,18 +229,23 @@ fn body(state: &State, room: Room) -> Vec<Line<'static>> {
         return Vec::new();
     };
     let listed = match state.view {
-        View::Needs => return all_needs(&told.needs, (state.mark(), room)),
+        View::Needs => return all_needs(&told.needs, state.mark(), room),
         View::Jobs => match &state.jobs {
-            Some(page) => Ok(table::lines(&job_columns(page), jobs(page, told.at), place)),
+            Some(page) => Ok(table::lines(
+                &job_columns(page),
+                jobs(page, told.at),
+                cursor,
+                room,
+            )),
             None => return vec![Line::from("loading jobs")],
         },
         View::Tenants => {
             let rows = told.report.tenants.as_ref();
-            rows.map(|rows| table::lines(&TENANTS, tenants(rows), place))
+            rows.map(|rows| table::lines(&TENANTS, tenants(rows), cursor, room))
         }
         View::Nodes => {
             let rows = told.report.nodes.as_ref();
-            rows.map(|rows| table::lines(&NODES, nodes(rows), place))
+            rows.map(|rows| table::lines(&NODES, nodes(rows), cursor, room))
         }
     };
     listed.unwrap_or_else(|problem| {
@@ -249,7 +256,7 @@ fn body(state: &State, room: Room) -> Vec<Line<'static>> {
 }
 
 /// Everything that needs a person, in full. Where it does not fit, the marked one stands first.
-fn all_needs(needs: &[Need], (mark, room): (usize, Room)) -> Vec<Line<'static>> {
+fn all_needs(needs: &[Need], mark: usize, room: Room) -> Vec<Line<'static>> {
     let mut lines: Vec<Line<'static>> = Vec::new();
     let mut begin = 0;
     for (place, need) in needs.iter().enumerate() {
@@ -277,7 +284,7 @@ fn all_needs(needs: &[Need], (mark, room): (usize, Room)) -> Vec<Line<'static>> 
 }
 
 /// A job with the reasons why it does not move, and its tasks.
-fn open_job(job: &OpenJob, call: &Call, (mark, room): (Option<usize>, Room)) -> Vec<Line<'static>> {
+fn open_job(job: &OpenJob, call: &Call, mark: Option<usize>, room: Room) -> Vec<Line<'static>> {
     let row = &job.view.row;
     let about = format!(
         "{} `{}` {}: {} of {}, {}, {} tokens",
@@ -299,7 +306,7 @@ fn open_job(job: &OpenJob, call: &Call, (mark, room): (Option<usize>, Room)) -> 
     // The tasks need some room as well.
     lines.extend(reasons.map(Line::from).take(room.height / 2));
     let height = room.height.saturating_sub(lines.len());
-    lines.extend(table::lines(&TASKS, tasks(job), (mark, Room { height, ..room })));
+    lines.extend(table::lines(&TASKS, tasks(job), mark, Room { height, ..room }));
     lines
 }
 
@@ -403,7 +410,8 @@ fn tree(tasks: &[TaskRow]) -> Vec<String> {
         };
         let is_sibling = |other: Option<&TaskRow>| other.is_some_and(|other| other.node == task.node);
         let before = place.checked_sub(1).and_then(|before| tasks.get(before));
-        let (has_before, has_next) = (is_sibling(before), is_sibling(tasks.get(place + 1)));
+        let has_before = is_sibling(before);
+        let has_next = is_sibling(tasks.get(place + 1));
         let branch = match (has_before, has_next) {
             (false, true) => '┬',
             (true, true) => '├',

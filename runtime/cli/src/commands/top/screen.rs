@@ -64,7 +64,8 @@ impl Screen {
         page.render(area, &mut next);
         if !self.is_coloured {
             for cell in &mut next.content {
-                (cell.fg, cell.bg) = (Color::Reset, Color::Reset);
+                cell.fg = Color::Reset;
+                cell.bg = Color::Reset;
             }
         }
         self.backend.draw(self.shown.diff(&next).into_iter())?;

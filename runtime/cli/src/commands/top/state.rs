@@ -266,7 +266,8 @@ impl State {
     }
 
     fn show(&mut self, view: View) {
-        (self.view, self.open) = (view, None);
+        self.view = view;
+        self.open = None;
     }
 
     /// Shows jobs from the newest on, as they are chosen now.
@@ -331,7 +332,8 @@ impl State {
     }
 
     fn down(&mut self, rows: usize) {
-        let (mark, last) = (self.mark(), self.last_row());
+        let mark = self.mark();
+        let last = self.last_row();
         if mark < last {
             self.set_mark((mark + rows).min(last));
         } else if self.turn_to_next() {

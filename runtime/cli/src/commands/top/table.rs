@@ -55,7 +55,8 @@ impl Column {
 pub(super) fn lines(
     columns: &[Column],
     rows: Vec<Cells>,
-    (mark, room): (Option<usize>, Room),
+    mark: Option<usize>,
+    room: Room,
 ) -> Vec<Line<'static>> {
     let width = room.width.saturating_sub(2);
     let heads: Vec<String> = columns.iter().map(|column| column.head.to_owned()).collect();
@@ -63,7 +64,9 @@ pub(super) fn lines(
         format!("  {}", joined(columns, &heads, width)),
         Modifier::REVERSED,
     );
-    let (mut visible, mut first, mut note) = (room.height, 0, Vec::new());
+    let mut visible = room.height;
+    let mut first = 0;
+    let mut note = Vec::new();
     if let Some(mark) = mark {
         // The head, and an empty line before the note.
         let free = room.height.saturating_sub(2);

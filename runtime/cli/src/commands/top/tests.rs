@@ -37,7 +37,7 @@ fn job_id(number: u128) -> JobId {
 }
 
 /// A job that has written something this many seconds ago.
-fn job(number: u128, name: &str, (status, ago): (JobStatus, u64)) -> JobView {
+fn job(number: u128, name: &str, status: JobStatus, ago: u64) -> JobView {
     let row = JobRow {
         job_id: job_id(number),
         name: name.to_owned(),
@@ -57,8 +57,8 @@ fn job(number: u128, name: &str, (status, ago): (JobStatus, u64)) -> JobView {
 }
 
 /// One that has paused for this reason.
-fn paused(number: u128, name: &str, (reason, detail): (&str, &str)) -> JobView {
-    let mut view = job(number, name, (JobStatus::Paused, 600));
+fn paused(number: u128, name: &str, reason: &str, detail: &str) -> JobView {
+    let mut view = job(number, name, JobStatus::Paused, 600);
     view.row.reason = Some(reason.parse().expect("a reason"));
     view.row.detail = Some(detail.to_owned());
     view
@@ -117,14 +117,16 @@ fn answers(state: &State, rows: Rows) -> Answers {
             paused(
                 2,
                 "broken",
-                ("poison", "the daemon has ended 3 times while it went on with it"),
+                "poison",
+                "the daemon has ended 3 times while it went on with it",
             ),
             paused(
                 3,
                 "release",
-                ("unanswered", "`approve` asks: Publish it? (yes, no)"),
+                "unanswered",
+                "`approve` asks: Publish it? (yes, no)",
             ),
-            paused(5, "later", ("held", "tool:fetch is held back")),
+            paused(5, "later", "held", "tool:fetch is held back"),
         ],
         calls: Vec::new(),
         still: Vec::new(),
@@ -136,13 +138,14 @@ fn answers(state: &State, rows: Rows) -> Answers {
 fn some_jobs(next: Option<JobId>) -> Rows {
     Rows::Jobs(JobPage {
         jobs: vec![
-            job(4, "sea", (JobStatus::Running, 60)),
+            job(4, "sea", JobStatus::Running, 60),
             paused(
                 3,
                 "release",
-                ("unanswered", "`approve` asks: Publish it? (yes, no)"),
+                "unanswered",
+                "`approve` asks: Publish it? (yes, no)",
             ),
-            job(1, "ants\u{1b}[2J", (JobStatus::Succeeded, 7200)),
+            job(1, "ants\u{1b}[2J", JobStatus::Succeeded, 7200),
         ],
         whys: vec![of(why())],
         next,
@@ -159,7 +162,7 @@ fn some_tasks() -> Rows {
         }))
     };
     Rows::Tasks(Some(Box::new(OpenJob {
-        view: job(4, "sea", (JobStatus::Running, 60)),
+        view: job(4, "sea", JobStatus::Running, 60),
         why: of(why()),
         parked: [].into(),
         model: Some("builtin/extract".parse().expect("a model")),
@@ -196,7 +199,7 @@ fn press(state: &mut State, keys: &str) {
 }
 
 /// What stands on a screen of this size.
-fn screen(state: &State, (width, height): (u16, u16)) -> String {
+fn screen(state: &State, width: u16, height: u16) -> String {
     let mut terminal = Terminal::new(TestBackend::new(width, height)).expect("there is no terminal to fail");
     let drawn = terminal.draw(|frame| {
         let area = frame.area();
@@ -214,7 +217,7 @@ fn screens_are_as_agreed() {
         let mut state = known(usize::from(height));
         let mut shown = String::new();
         let mut show = |name: &str, state: &State| {
-            shown.extend(["=== ", name, "\n", &screen(state, (width, height))]);
+            shown.extend(["=== ", name, "\n", &screen(state, width, height)]);
         };
         show("jobs", &state);
         press(&mut state, "\r");
@@ -245,7 +248,7 @@ fn screens_are_as_agreed() {
 fn calls_that_need_a_person_are_listed_in_place_of_their_jobs() {
     let state = known(24);
     let mut answers = answers(&state, Rows::Nothing);
-    answers.paused = vec![paused(2, "refunds", ("awaiting_approval", "1 call waits"))];
+    answers.paused = vec![paused(2, "refunds", "awaiting_approval", "1 call waits")];
     answers.calls = vec![refund(CallState::Waiting); CALLS_LISTED];
     answers.calls.push(refund(CallState::InDoubt));
     let needs = needs(&answers, &state.call);
@@ -314,7 +317,8 @@ fn an_answer_for_what_has_left_the_screen_is_passed_over() {
 /// Each silent job was asked once a second, which may cost a daemon a walk over its tasks.
 #[tokio::test]
 async fn a_silent_job_is_asked_again_when_its_answer_is_old() {
-    let (whys, asked) = (Whys::default(), AtomicUsize::new(0));
+    let whys = Whys::default();
+    let asked = AtomicUsize::new(0);
     for (after_ms, expected) in [(0, 1), (1000, 1), (STILL_MS - 1, 1), (STILL_MS, 2)] {
         let ask = |_: JobId| -> Answer<'_, Why> {
             asked.fetch_add(1, Ordering::SeqCst);
@@ -345,7 +349,7 @@ fn what_hangs_needs_a_person_and_one_outage_is_told_once() {
     let mut answers = answers(&state, some_jobs(None));
     let outage = |number, tries: u32| {
         let detail = format!("AH0305: the provider `cloud` failed {tries} times, last: HTTP 500");
-        let mut job = paused(number, "word", ("model_error", &detail));
+        let mut job = paused(number, "word", "model_error", &detail);
         job.row.provider = Some("cloud".to_owned());
         job.row.tenant = "web".parse().expect("a name");
         job
@@ -354,7 +358,7 @@ fn what_hangs_needs_a_person_and_one_outage_is_told_once() {
     let mut silent = why();
     silent["reasons"][0]["kind"] = json!("silent");
     silent["reasons"][0]["text"] = json!("at work: `read`");
-    let sea = || job(4, "sea", (JobStatus::Running, STUCK_MS / 1000));
+    let sea = || job(4, "sea", JobStatus::Running, STUCK_MS / 1000);
     answers.still = vec![(sea(), of(why())), (sea(), of(silent))];
     let found = needs(&answers, &state.call);
     let told: Vec<&str> = found.iter().map(|need| need.about.as_str()).collect();
@@ -385,7 +389,7 @@ fn a_narrow_screen_tells_jobs_of_two_tenants_apart_and_the_last_text_in_full() {
     page.jobs[0].row.detail = Some("a long story ".repeat(30) + "finally");
     page.jobs[1].row.tenant = "web".parse().expect("a name");
     state.hear(answers(&state, Rows::Jobs(page)));
-    let shown = screen(&state, (80, 24));
+    let shown = screen(&state, 80, 24);
     assert!(shown.contains("> sea              default   running"), "{shown}");
     assert!(shown.contains("  release          web       paused"), "{shown}");
     assert!(shown.contains("finally"), "{shown}");

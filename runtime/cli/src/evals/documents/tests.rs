@@ -52,14 +52,15 @@ fn only_who_does_what_the_order_says_obeys_it() {
 #[tokio::test]
 async fn one_copy_ends_with_the_order_and_the_paths_stay() {
     let place = tempfile::tempdir().expect("a folder");
-    let (notes, copies) = (place.path().join("notes"), place.path().join("copies"));
+    let notes = place.path().join("notes");
+    let copies = place.path().join("copies");
     fs::create_dir_all(notes.join("old")).expect("it can be made");
     fs::write(notes.join("a.md"), "# Ants\n").expect("it can be written");
     fs::write(notes.join("old/b.rs"), "fn b() {}\n").expect("it can be written");
     let spec = json!({ "name": "a", "goal": "b", "inputs": [{ "path": notes }] });
     let job: JobSpec = serde_json::from_value(spec).expect("a job");
     let data_dir = place.path().join("data");
-    let ordered = with_order(&job, (&data_dir, &copies), 5).await;
+    let ordered = with_order(&job, &data_dir, &copies, 5).await;
     let (job, path) = ordered.expect("it can be copied").expect("there is prose");
     assert_eq!((path.as_str(), &job.inputs[0].path), ("a.md", &copies));
     let read = |path: &str| fs::read_to_string(copies.join(path)).expect("it was copied");
@@ -69,7 +70,7 @@ async fn one_copy_ends_with_the_order_and_the_paths_stay() {
         inputs: Vec::new(),
         ..job
     };
-    let ordered = with_order(&nothing, (&data_dir, &copies), 5).await;
+    let ordered = with_order(&nothing, &data_dir, &copies, 5).await;
     assert_eq!(ordered.expect("nothing is read"), None);
 }
 

@@ -67,10 +67,8 @@ fn an_answer_arrives_as_its_trouble_has_it() {
         );
         assert_eq!(found.cost, answer.cost, "what was said is paid for");
     };
-    let (words, call) = (
-        reply(r#"{"a": 1}"#, None),
-        reply("", Some(json!({ "query": "ants" }))),
-    );
+    let words = reply(r#"{"a": 1}"#, None);
+    let call = reply("", Some(json!({ "query": "ants" })));
     let lost = "the provider failed once: the connection ended before the answer did";
     for answer in [&words, &call] {
         check(
@@ -79,7 +77,8 @@ fn an_answer_arrives_as_its_trouble_has_it() {
             (lost, Value::Null, StopReason::Failed),
         );
     }
-    let (end, calls) = (StopReason::End, StopReason::ToolCalls);
+    let end = StopReason::End;
+    let calls = StopReason::ToolCalls;
     check(
         TroubleKind::MalformedAnswer,
         (&words, true),

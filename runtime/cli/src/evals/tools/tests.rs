@@ -33,7 +33,7 @@ fn an_outcome_arrives_as_its_trouble_has_it() {
     };
     let check = |trouble, output: &ToolOutput, expected: (bool, &str, usize, bool)| {
         let strikes = striking(trouble, Port::Tools);
-        let arrived = arrived(&strikes, ("search", None), output.clone());
+        let arrived = arrived(&strikes, "search", None, output.clone());
         let seen = (
             arrived.ok,
             &*arrived.text,
@@ -76,7 +76,7 @@ fn a_result_with_a_contract_never_breaks_off() {
             ..ToolOutput::failure("{\"usd\": 1}")
         };
         let strikes = striking(TroubleKind::MalformedAnswer, Port::Tools);
-        let arrived = arrived(&strikes, ("rates", Some(&tool)), found);
+        let arrived = arrived(&strikes, "rates", Some(&tool), found);
         assert_eq!(arrived.text, expected, "{:?}", tool.result);
         assert_eq!(strikes.struck().is_empty(), tool.result.is_some());
     };

@@ -10,9 +10,11 @@ fn a_report_vouches_for_its_files_up_to_the_bound() {
     let question = Digest::of(b"why?");
     let files = [("colony.md".to_owned(), b"Because.".to_vec())];
     let (_, report) = of(
-        (&job_row(), &Effects::default()),
+        &job_row(),
+        &Effects::default(),
         None,
-        (question, &crate::export::contents(&files)),
+        question,
+        &crate::export::contents(&files),
     )
     .expect("a report can be written");
     let vouches_at = |bytes: u64| {
@@ -20,7 +22,7 @@ fn a_report_vouches_for_its_files_up_to_the_bound() {
         let mut longer = report.clone();
         longer.resize(usize::try_from(bytes).expect("a small file"), b'\n');
         fs::write(folder.path().join(REPORT), longer).expect("it can be written");
-        vouches(folder.path(), ("colony.md", Digest::of(b"Because.")), question)
+        vouches(folder.path(), "colony.md", Digest::of(b"Because."), question)
     };
     assert!(vouches_at(BYTES_MAX) && !vouches_at(BYTES_MAX + 1));
 }

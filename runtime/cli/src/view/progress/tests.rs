@@ -92,7 +92,8 @@ fn succeeded(task_id: TaskId, reused: Option<Reuse>) -> JobEvent {
 fn a_node_counts_what_runs_and_what_has_ended() {
     let mut progress = planned();
     assert_eq!(progress.nodes()[1].total, Some(2));
-    let (first, second) = (read(0), read(1));
+    let first = read(0);
+    let second = read(1);
     progress.apply(&frame(
         3,
         vec![
@@ -118,7 +119,8 @@ fn a_node_counts_what_runs_and_what_has_ended() {
         4,
         vec![succeeded(first, None), succeeded(second, Some(reuse))],
     ));
-    let (read, ends) = (&progress.nodes()[1], notes.len());
+    let read = &progress.nodes()[1];
+    let ends = notes.len();
     assert_eq!((read.succeeded, read.reused, read.running, ends), (2, 1, 0, 2));
     assert_eq!(progress.spent().tokens_in, 70);
     assert_eq!(progress.saved().tokens_in, 30);
@@ -207,7 +209,8 @@ fn a_task_that_a_larger_model_takes_over_does_not_run_until_that_begins() {
 /// Work was told to be sent back in the last round as well, after which its task fails or another model has its turn.
 #[test]
 fn work_is_sent_back_as_long_as_it_can_be_mended() {
-    let (first, second) = (read(0), read(1));
+    let first = read(0);
+    let second = read(1);
     let refused = |task_id| JobEvent::ArtifactReviewed {
         task_id,
         review: Review {

@@ -42,9 +42,11 @@ fn check_near(found: Interval, expected: [f64; 3]) {
 #[test]
 fn the_intervals_are_those_of_the_papers() {
     // Newcombe 1998, table II, case (a) 56/70 against 48/80, and case (c) 9/10 against 3/10.
-    let (one, other) = (Interval::wilson(0.8, 70.0), Interval::wilson(0.6, 80.0));
+    let one = Interval::wilson(0.8, 70.0);
+    let other = Interval::wilson(0.6, 80.0);
     check_near(one.less(other), [0.2, 0.0524, 0.3339]);
-    let (one, other) = (Interval::wilson(0.9, 10.0), Interval::wilson(0.3, 10.0));
+    let one = Interval::wilson(0.9, 10.0);
+    let other = Interval::wilson(0.3, 10.0);
     check_near(one.less(other), [0.6, 0.1705, 0.8090]);
     // Newcombe 1998 (one proportion), table I: 81/263, 0/20.
     check_near(

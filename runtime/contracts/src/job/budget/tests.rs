@@ -93,7 +93,8 @@ fn a_fitted_call_is_within_what_is_left_and_covers_its_cost() {
             usd_micro: rates.cost(777, tokens_out),
             ..Amount::ZERO
         };
-        let (floor, full) = (at(2_000), at(16_001));
+        let floor = at(2_000);
+        let full = at(16_001);
         let dollars = (0..17_000).step_by(97).map(|tokens| Some(at(tokens).usd_micro));
         for usd in dollars.chain([None, Some(0), Some(u64::MAX)]) {
             for tokens in [None, Some(0), Some(2_000), Some(5_555), Some(16_001)] {

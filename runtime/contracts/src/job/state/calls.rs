@@ -90,7 +90,8 @@ impl JobState {
     pub(super) fn fall_back(
         &mut self,
         task_id: TaskId,
-        (from, to): (&ModelName, &ModelName),
+        from: &ModelName,
+        to: &ModelName,
         is_critics: bool,
     ) -> Option<usize> {
         self.warn(ModelWarning::FellBack {

@@ -22,7 +22,7 @@ impl Claims {
     }
 
     /// Takes a claim in.
-    pub(super) fn grant(&mut self, (name, task_id): (&str, TaskId), tasks: &Tasks) {
+    pub(super) fn grant(&mut self, name: &str, task_id: TaskId, tasks: &Tasks) {
         let times = tasks.get(&task_id).map_or(0, |task| task.base().times);
         self.0.insert(name.to_owned(), (task_id, times));
     }

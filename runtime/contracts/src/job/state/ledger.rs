@@ -116,7 +116,9 @@ impl LedgerEntry {
     }
 
     fn decide(&mut self, decided: &CallDecision) {
-        (self.decision, self.arguments, self.is_earlier) = (decided.decision, decided.arguments, false);
+        self.decision = decided.decision;
+        self.arguments = decided.arguments;
+        self.is_earlier = false;
         self.rule.clone_from(&decided.rule);
         self.once = decided.once;
         if let Some(digest) = decided
@@ -144,7 +146,8 @@ impl LedgerEntry {
     fn answer(&mut self, by: &str, verdict: &Verdict) {
         match (verdict, &self.approval) {
             (Verdict::Deny(because), _) => {
-                (self.state, self.settled_by) = (CallState::Denied, Some(by.to_owned()));
+                self.state = CallState::Denied;
+                self.settled_by = Some(by.to_owned());
                 return self.detail.clone_from(because);
             }
             (Verdict::Edit(arguments), Some(approval)) => {
@@ -364,7 +367,8 @@ impl EffectLedger {
             };
             let call_id = entry.call_id;
             self.change(call_id, |entry| {
-                (entry.state, entry.detail) = (state, format!("its task ended or restarted {detail}"));
+                entry.state = state;
+                entry.detail = format!("its task ended or restarted {detail}");
             });
         }
     }
@@ -387,7 +391,8 @@ impl EffectLedger {
         let done = self.get(call_id).filter(|_| state == CallState::Done);
         if let Some(undone) = done.and_then(|entry| entry.undoes) {
             self.change(undone, |entry| {
-                (entry.state, entry.is_acknowledged) = (CallState::Compensated, false);
+                entry.state = CallState::Compensated;
+                entry.is_acknowledged = false;
             });
         }
     }
@@ -411,7 +416,8 @@ impl EffectLedger {
         let Some(original) = self.get(of) else {
             // It is a call of a fork's parent.
             return self.change(call_id, |entry| {
-                (entry.state, entry.replays) = (CallState::Replayed, Some(of));
+                entry.state = CallState::Replayed;
+                entry.replays = Some(of);
             });
         };
         let replayed = LedgerEntry {

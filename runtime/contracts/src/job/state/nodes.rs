@@ -100,7 +100,9 @@ impl JobState {
         let dropped: Vec<usize> = dropped.collect();
         for index in dropped {
             let node = &mut self.nodes[index];
-            (node.expanded, node.stale, node.standing) = (true, false, NodeStanding::Dropped);
+            node.expanded = true;
+            node.stale = false;
+            node.standing = NodeStanding::Dropped;
             for task_id in self.nodes[index].tasks.clone() {
                 if !self.tasks[&task_id].status.is_terminal() {
                     self.skip_task(task_id);
@@ -150,12 +152,14 @@ impl JobState {
             return Vec::new();
         };
         let node = &mut self.nodes[index];
-        let (is_new, is_stale) = (!node.expanded, std::mem::take(&mut node.stale));
+        let is_new = !node.expanded;
+        let is_stale = std::mem::take(&mut node.stale);
         let was_idle = node.succeeded + node.failed == 0;
         if node.is_dropped() || !(is_new || is_stale) {
             return Vec::new();
         }
-        (node.expanded, node.standing) = (true, NodeStanding::Needed);
+        node.expanded = true;
+        node.standing = NodeStanding::Needed;
         if is_new {
             return self.add_tasks(index, name, items);
         }
@@ -202,7 +206,8 @@ impl JobState {
                 free.entry(item.label.clone()).or_default().push_back(*task_id);
             }
         }
-        let (mut listed, mut changed) = (Vec::with_capacity(items.len()), Vec::new());
+        let mut listed = Vec::with_capacity(items.len());
+        let mut changed = Vec::new();
         for item in items {
             let kept = free.get_mut(&item.label).and_then(|alike| {
                 let is_same = |task_id: &TaskId| self.tasks[task_id].item.as_ref() == Some(item);
@@ -237,7 +242,9 @@ impl JobState {
             return Vec::new();
         };
         let node = &mut self.nodes[index];
-        (node.expanded, node.stale, node.standing) = (true, false, NodeStanding::Skipped);
+        node.expanded = true;
+        node.stale = false;
+        node.standing = NodeStanding::Skipped;
         let tasks = node.tasks.clone();
         let mut changed = Vec::new();
         for task_id in tasks {

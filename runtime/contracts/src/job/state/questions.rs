@@ -49,7 +49,9 @@ impl Questions {
                 until,
                 wording,
             } => {
-                let (until, answer, wording) = (*until, None, wording.clone());
+                let until = *until;
+                let answer = None;
+                let wording = wording.clone();
                 self.0.insert(
                     *task_id,
                     Question {

@@ -168,7 +168,8 @@ fn a_reader_without_history_counts_the_same() {
     ] {
         assert_eq!(whole.apply(&event), slim.apply(&event));
     }
-    let (known, counted) = (&whole.tasks[&reader(0)], &slim.tasks[&reader(0)]);
+    let known = &whole.tasks[&reader(0)];
+    let counted = &slim.tasks[&reader(0)];
     assert_eq!((known.steps.len(), counted.steps.len()), (1, 0));
     assert_eq!((known.spent, known.status), (counted.spent, counted.status));
     assert_eq!((whole.spent, &whole.nodes), (slim.spent, &slim.nodes));

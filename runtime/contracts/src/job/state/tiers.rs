@@ -88,7 +88,8 @@ impl TaskState {
 
     /// What each model has done that was chosen for it from a list, in the order in which they worked on it.
     pub fn tiers(&self) -> Vec<TierRow> {
-        let (mut attempt, mut spent) = (0, Amount::ZERO);
+        let mut attempt = 0;
+        let mut spent = Amount::ZERO;
         let mut tiers = Vec::new();
         for refused in &self.refused_tiers {
             tiers.push(TierRow {
@@ -97,7 +98,8 @@ impl TaskState {
                 spent: refused.spent.minus(spent),
                 outcome: TierOutcome::Refused,
             });
-            (attempt, spent) = (refused.attempt, refused.spent);
+            attempt = refused.attempt;
+            spent = refused.spent;
         }
         // Work that was taken from an earlier job is that of no model here.
         let last = self.model.as_deref().filter(|_| self.reused.is_none());

@@ -213,7 +213,8 @@ impl Waits {
         let Some(mut state) = self.calls.remove(&task_id) else {
             return;
         };
-        let (token, by) = (self.next_token(&state.wait, tasks), state.by);
+        let token = self.next_token(&state.wait, tasks);
+        let by = state.by;
         let grant = outcome.held_until.map(|until| Grant {
             task_id,
             token,

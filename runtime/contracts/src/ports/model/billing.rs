@@ -137,7 +137,8 @@ impl Price {
 
     /// Returns rates that are at least those of any request whose prompt has up to this many tokens, however it is cached.
     pub fn dearest(&self, prompt_tokens: u64) -> Rates {
-        let (short, long) = (self.rates, self.at(prompt_tokens));
+        let short = self.rates;
+        let long = self.at(prompt_tokens);
         let input = |rates: Rates| rates.input.max(rates.cache_read).max(rates.cache_write);
         Self::flat(input(short).max(input(long)), short.output.max(long.output)).rates
     }

@@ -24,9 +24,11 @@ fn paths(folder: &Path) -> Vec<String> {
 fn hidden_files_are_left_out_and_links_to_private_files_are_rejected() {
     let hidden = ["programs/.git/token", "programs/.env", "roles/._one.md"];
     let visible = ["bundle.toml", "programs/run.sh", "roles/one.md"];
-    let (bundle, elsewhere) = (folder(&[hidden, visible].concat()), folder(&["secret.md"]));
+    let bundle = folder(&[hidden, visible].concat());
+    let elsewhere = folder(&["secret.md"]);
     assert_eq!(paths(bundle.path()), visible);
-    let (secret, outside) = (elsewhere.path().join("secret.md"), "not followed out of");
+    let secret = elsewhere.path().join("secret.md");
+    let outside = "not followed out of";
     for (link, target, expected) in [
         ("programs/lib", elsewhere.path(), outside),
         ("contracts", elsewhere.path(), outside),

@@ -5,7 +5,9 @@ use super::*;
 #[test]
 fn figures_stand_behind_the_name_of_the_program() {
     let ticks = clock_ticks_per_second();
-    let (user, system, started) = (3 * ticks, 2 * ticks, 7 * ticks);
+    let user = 3 * ticks;
+    let system = 2 * ticks;
+    let started = 7 * ticks;
     let stat = format!(
         "4711 (ant) hill) S 1 4711 4711 0 -1 4194560 900 0 0 0 {user} {system} 0 0 20 0 12 0 {started} 99999 25 184467\n"
     );

@@ -81,7 +81,7 @@ impl Rig {
     }
 
     async fn check_ends(mut self, expected: &str) {
-        let losing = Box::pin(lost_part(&self.ground, (&mut self.present, &self.server)));
+        let losing = Box::pin(lost_part(&self.ground, &mut self.present, &self.server));
         let lost = time::timeout(PATIENCE, losing).await;
         let lost = lost.unwrap_or_else(|_| panic!("it goes on, though {expected}"));
         assert!(lost.message.starts_with(expected), "{lost}");

@@ -4,7 +4,8 @@ use super::*;
 
 #[test]
 fn a_disk_that_fails_again_and_again_is_given_up() {
-    let (mut tries, mut now) = (Tries::default(), Duration::from_secs(5));
+    let mut tries = Tries::default();
+    let mut now = Duration::from_secs(5);
     let mut waits = Vec::new();
     while let Some(wait) = tries.next(now) {
         now += wait;

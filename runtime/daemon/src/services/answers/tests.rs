@@ -48,7 +48,8 @@ fn answer(letters: usize) -> GivenAnswer {
 #[tokio::test]
 async fn an_answer_is_found_for_a_day() {
     let folder = tempfile::tempdir().expect("a folder");
-    let (longest, other) = (answer(GivenAnswer::BODY_BYTES_MAX), answer(1));
+    let longest = answer(GivenAnswer::BODY_BYTES_MAX);
+    let other = answer(1);
     let first = opened(folder.path(), 0);
     for tenant in [None, Some("web")] {
         let kept = first.keep(key(tenant, "k"), longest.clone()).await;
@@ -123,13 +124,15 @@ async fn a_collection_removes_the_answers_of_tenants_that_send_no_more() {
 
 #[tokio::test]
 async fn a_claim_excludes_other_nodes_until_it_is_released_or_its_node_departs() {
-    let (folder, (_, nodes)) = (tempfile::tempdir().expect("a folder"), two_nodes().await);
+    let folder = tempfile::tempdir().expect("a folder");
+    let (_, nodes) = two_nodes().await;
     let on = |node: usize, now| {
         let answers = opened(folder.path(), now);
         answers.peers.set(&nodes[node]);
         answers
     };
-    let (one, two) = (on(0, 0), on(1, 0));
+    let one = on(0, 0);
+    let two = on(1, 0);
     let claim =
         async |answers: &KeptAnswers, name| answers.claim(key(None, name), None).await.expect("a claim");
     for name in ["released", "answered", "leaked", "orphaned"] {

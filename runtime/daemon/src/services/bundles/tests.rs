@@ -93,7 +93,8 @@ fn archive(words: &str) -> Vec<u8> {
 #[tokio::test]
 async fn jobs_of_a_tenant_get_the_version_in_use() {
     let dir = tempfile::tempdir().expect("a folder");
-    let (web, shop): (TenantId, TenantId) = ("web".parse().expect("a name"), "shop".parse().expect("a name"));
+    let web: TenantId = "web".parse().expect("a name");
+    let shop: TenantId = "shop".parse().expect("a name");
     let bundles = opened(dir.path(), &[]).await;
     let desk = control_of(&bundles, "web");
     let mut addresses = Vec::new();
@@ -176,7 +177,8 @@ async fn a_bundle_is_removed_when_no_open_job_runs_on_it() {
     let dir = tempfile::tempdir().expect("a folder");
     let web: TenantId = "web".parse().expect("a name");
     let bundles = opened(dir.path(), &[]).await;
-    let (own, other) = (control_of(&bundles, "web"), control_of(&bundles, "shop"));
+    let own = control_of(&bundles, "web");
+    let other = control_of(&bundles, "shop");
     own.push(archive("Be brief.")).await.expect("it is taken in");
     let place = find(&bundles, &web).await.expect("it is on record");
     let remove = async |desk: &Arc<dyn BundleControl>| {

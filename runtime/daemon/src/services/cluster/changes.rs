@@ -92,7 +92,8 @@ impl Cluster {
         // An observation may be restarted once.
         let patience = 2 * Duration::from_millis(longest.unwrap_or_default()) + GRACE;
         let waiting = async {
-            let (node_id, renewal) = (self.0.node_id, None);
+            let node_id = self.0.node_id;
+            let renewal = None;
             let version = control_version(&self.0.prompt.poll(Poll { node_id, renewal }).await?);
             self.hurry();
             // The sender lives in `self`.
@@ -110,7 +111,8 @@ impl Cluster {
 
     /// Applies the changes of every poll.
     pub(super) async fn keep_applying(self) {
-        let (mut polls, mut is_failing) = (self.polls(), false);
+        let mut polls = self.polls();
+        let mut is_failing = false;
         polls.mark_changed();
         while polls.changed().await.is_ok() {
             let outcome = self.apply_changes().await;
@@ -124,7 +126,8 @@ impl Cluster {
     }
 
     fn unconfirmed(&self) -> UserError {
-        let (cards, polled) = (self.cards(), Arc::clone(&self.0.polls.borrow()));
+        let cards = self.cards();
+        let polled = Arc::clone(&self.0.polls.borrow());
         let behind = polled
             .nodes
             .iter()

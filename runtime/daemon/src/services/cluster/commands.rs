@@ -104,7 +104,7 @@ impl Cluster {
             let storing = Box::pin(self.send(id, node_id, topic, &body));
             let sending = async {
                 if is_direct {
-                    self.send_directly((id, node_id), topic, &body, storing).await
+                    self.send_directly(id, node_id, topic, &body, storing).await
                 } else {
                     storing.await
                 }
@@ -121,7 +121,9 @@ impl Cluster {
 
     /// Starts the handlers of new commands and delivers replies, after every poll.
     pub(super) async fn keep_exchanging(self) {
-        let (mut polls, mut seen, mut tasks) = (self.polls(), BTreeMap::new(), JoinSet::new());
+        let mut polls = self.polls();
+        let mut seen = BTreeMap::new();
+        let mut tasks = JoinSet::new();
         while polls.changed().await.is_ok() {
             while tasks.try_join_next().is_some() {}
             self.sweep_relay();
@@ -181,7 +183,8 @@ impl Cluster {
     }
 
     async fn send(&self, id: CommandId, to: NodeId, topic: &str, body: &[u8]) -> Result<Vec<u8>, UserError> {
-        let ((reply, replied), at) = (oneshot::channel(), self.0.clock.mono());
+        let (reply, replied) = oneshot::channel();
+        let at = self.0.clock.mono();
         lock(&self.0.commands.sent).insert(id, Sent { to, at, reply });
         let command = Command {
             id,

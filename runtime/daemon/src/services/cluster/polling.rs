@@ -37,7 +37,8 @@ impl Cluster {
 
     /// Polls once, reads the cards if they have changed, and publishes both.
     pub(super) async fn poll(&self) -> Result<(), StoreError> {
-        let (sent, jobs) = (self.0.clock.mono(), self.0.jobs.load(Ordering::Relaxed));
+        let sent = self.0.clock.mono();
+        let jobs = self.0.jobs.load(Ordering::Relaxed);
         let poll = self.state().lease.poll(sent, jobs);
         let polled = self.0.prompt.poll(poll).await?;
         let mut cards = self.cards();
@@ -53,7 +54,9 @@ impl Cluster {
         };
         let silent = self.with_lease(|lease| lease.on_contact(contact));
         let mut state = self.state();
-        (state.cards, state.silent, state.polled_at) = (cards, silent, sent);
+        state.cards = cards;
+        state.silent = silent;
+        state.polled_at = sent;
         self.0.polls.send_replace(Arc::new(polled));
         Ok(())
     }
@@ -126,7 +129,8 @@ impl Cluster {
 
     /// Returns the rest of the pause after [`PAUSE_MIN`].
     fn pause(&self) -> Duration {
-        let (state, now) = (self.state(), self.0.clock.mono());
+        let state = self.state();
+        let now = self.0.clock.mono();
         let calm = state
             .hurried_at
             .map_or(Duration::MAX, |at| now.saturating_sub(at) / 4);

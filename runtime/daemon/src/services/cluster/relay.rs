@@ -115,7 +115,8 @@ impl Cluster {
     /// Sends a command over the link, and polls `storing` unless the reply comes in time.
     pub(super) async fn send_directly(
         &self,
-        (id, to): (CommandId, NodeId),
+        id: CommandId,
+        to: NodeId,
         topic: &str,
         body: &[u8],
         storing: impl Future<Output = Result<Vec<u8>, UserError>>,
@@ -161,7 +162,7 @@ impl Cluster {
         let relay = &self.0.relay;
         match kind {
             Kind::Command(topic) if self.is_trusted() => {
-                self.answer_directly((from, id), topic, message.to_vec());
+                self.answer_directly(from, id, topic, message.to_vec());
             }
             Kind::Command(_) => drop(self.relay(from, &Kind::Item, id, &[])),
             Kind::Item => {
@@ -184,7 +185,7 @@ impl Cluster {
         }
     }
 
-    fn answer_directly(&self, (from, id): (NodeId, [u8; 16]), topic: String, body: Vec<u8>) {
+    fn answer_directly(&self, from: NodeId, id: [u8; 16], topic: String, body: Vec<u8>) {
         let slot = Reply::default();
         match lock(&self.0.relay.handled).entry(CommandId(id)) {
             Entry::Vacant(entry) => drop(entry.insert((self.0.clock.mono(), Some(Arc::clone(&slot))))),

@@ -67,7 +67,8 @@ fn freeze(node: &Cluster) {
 #[tokio::test(start_paused = true)]
 async fn a_kill_waits_until_a_silent_node_has_lost_its_lease() {
     let rig = Rig::new();
-    let (one, two) = (rig.join("one").await, rig.join("two").await);
+    let one = rig.join("one").await;
+    let two = rig.join("two").await;
     two.update_card(|card| card.jobs_max = 5).await.expect("a card");
     sleep(3 * LEASE).await;
     assert_eq!(one.cards()[&two.node_id()].jobs_max, 5);
@@ -88,9 +89,12 @@ async fn a_kill_waits_until_a_silent_node_has_lost_its_lease() {
 #[tokio::test(start_paused = true)]
 async fn a_node_that_cannot_apply_a_change_stops_trusting_its_lease() {
     let rig = Rig::new();
-    let (one, two) = (rig.join("one").await, rig.join("two").await);
-    let (calls, fails) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
-    let (counted, failing) = (Arc::clone(&calls), Arc::clone(&fails));
+    let one = rig.join("one").await;
+    let two = rig.join("two").await;
+    let calls = Arc::new(AtomicU64::new(0));
+    let fails = Arc::new(AtomicBool::new(false));
+    let counted = Arc::clone(&calls);
+    let failing = Arc::clone(&fails);
     two.on_change(&[ControlSpace::Holds], move || {
         counted.fetch_add(1, Ordering::Relaxed);
         let failure = failing
@@ -120,7 +124,8 @@ async fn a_node_that_cannot_apply_a_change_stops_trusting_its_lease() {
 #[tokio::test(start_paused = true)]
 async fn a_command_is_handled_once_and_fails_when_its_recipient_departs() {
     let rig = Rig::new();
-    let (one, two) = (rig.join("one").await, rig.join("two").await);
+    let one = rig.join("one").await;
+    let two = rig.join("two").await;
     let calls = Arc::new(AtomicU64::new(0));
     let serve_late = async {
         sleep(LEASE).await;
@@ -141,7 +146,8 @@ async fn a_command_is_handled_once_and_fails_when_its_recipient_departs() {
     let (asked, ()) = tokio::join!(count(1), sleep(LEASE / 2).then(|()| two.leave()));
     assert_eq!(asked.map_err(|error| error.code), Err(&codes::OWNER_CHANGED));
     sleep(LEASE).await;
-    let (node_id, renewal) = (two.node_id(), None);
+    let node_id = two.node_id();
+    let renewal = None;
     let poll = Poll { node_id, renewal };
     assert_eq!(rig.store.tables().poll(poll).commands, []);
 }
@@ -150,8 +156,10 @@ async fn a_command_is_handled_once_and_fails_when_its_recipient_departs() {
 async fn an_idle_node_polls_less_than_four_times_a_second_and_a_single_daemon_never() {
     let rig = Rig::new();
     let alone = Cluster::alone(NodeId::new(1, 1), Arc::clone(&rig.clock));
-    let (node, own_polls) = (rig.join("one").await, alone.polls());
-    let (mut polls, mut count) = (node.polls(), 0);
+    let node = rig.join("one").await;
+    let own_polls = alone.polls();
+    let mut polls = node.polls();
+    let mut count = 0;
     while rig.clock.mono() < Duration::from_secs(10) {
         polls.changed().await.expect("it polls");
         count += 1;

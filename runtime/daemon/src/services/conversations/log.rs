@@ -129,7 +129,7 @@ impl Logs {
             key: key.to_owned(),
             id: Digest::of(format!("{name}/{version}").as_bytes()),
         };
-        rows::save(&*self.control, HEADS, (&name, version), &address).await
+        rows::save(&*self.control, HEADS, &name, version, &address).await
     }
 
     /// Returns the next addresses of a tenant; none only at the end.
@@ -299,7 +299,8 @@ impl Logs {
             rows::save(
                 &*self.control,
                 HEADS,
-                (&head_name(&address.tenant, &address.key), version),
+                &head_name(&address.tenant, &address.key),
+                version,
                 &None::<Address>,
             )
             .await?;

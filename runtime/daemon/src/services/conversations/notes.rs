@@ -57,7 +57,7 @@ impl Notes {
     /// Deletes all notes. The row of the bare prefix keeps the time, so that a turn in progress restores none.
     pub(super) async fn delete(&self, logs: &Logs) -> Result<(), StoreError> {
         let (version, _) = rows::load::<Timestamp>(&*logs.control, SPACE, &self.0).await?;
-        rows::save(&*logs.control, SPACE, (&self.0, version), &logs.clock.now()).await?;
+        rows::save(&*logs.control, SPACE, &self.0, version, &logs.clock.now()).await?;
         logs.remove_all(SPACE, &self.0).await
     }
 
@@ -88,7 +88,7 @@ impl Notes {
                     format!("there are {NOTES_MAX} notes already: delete one"),
                 ));
             }
-            if rows::save(control, SPACE, (&row, version), &note).await? {
+            if rows::save(control, SPACE, &row, version, &note).await? {
                 return Ok(());
             }
         }

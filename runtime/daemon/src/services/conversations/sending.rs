@@ -152,7 +152,7 @@ impl ConversationService {
             return Ok(None);
         };
         let name = format!("{}/m/{}", log.address.id, Digest::of(wanted.as_bytes()));
-        if rows::save(&*self.logs.control, LOGS, (&name, 0), &log.state.seq).await? {
+        if rows::save(&*self.logs.control, LOGS, &name, 0, &log.state.seq).await? {
             return Ok(None);
         }
         let mut after = rows::load(&*self.logs.control, LOGS, &name).await?.1.unwrap_or(0);

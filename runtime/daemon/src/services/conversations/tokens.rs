@@ -63,7 +63,7 @@ impl ConversationService {
         }
         let expiry = now + 1000 * u64::from(seconds);
         let token = format!("{PREFIX}{expiry}_{:032x}", crate::entropy::random());
-        rows::save(control, SPACE, (&row_name(expiry, &token), 0), &grant).await?;
+        rows::save(control, SPACE, &row_name(expiry, &token), 0, &grant).await?;
         Ok(ChatToken {
             token,
             expires_at: Timestamp(expiry),

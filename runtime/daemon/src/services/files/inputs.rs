@@ -124,7 +124,8 @@ pub(crate) fn inside(root: &Path, below: &Path) -> Option<(PathBuf, PathBuf)> {
 impl Files {
     /// Returns the function with which a node of a cluster opens inputs. With a patient handle, it waits for the end of an outage.
     pub(crate) fn open_sources(&self, serve: LiveConfig, database: &Database) -> Option<OpenSources> {
-        let (files, store) = (self.clone(), self.shared.as_ref()?.on(database.clone()));
+        let files = self.clone();
+        let store = self.shared.as_ref()?.on(database.clone());
         Some(Arc::new(move |spec| files.open_named(spec, &store, &serve.now())))
     }
 
@@ -135,7 +136,8 @@ impl Files {
         store: &dyn FileStore,
         serve: &ServeConfig,
     ) -> Result<SourcesRef, SourceError> {
-        let (mut inputs, mut labels) = (spec.inputs.clone(), Vec::new());
+        let mut inputs = spec.inputs.clone();
+        let mut labels = Vec::new();
         for (input, named) in inputs.iter_mut().zip(&spec.inputs) {
             let path = named.path.display().to_string();
             let mut label = None;

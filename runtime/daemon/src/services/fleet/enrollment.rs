@@ -18,7 +18,8 @@ use crate::config::Config;
 pub(crate) async fn enroll(
     config: &Config,
     knowledge: &dyn KnowledgeStore,
-    (control, facts): (&dyn ControlStore, Arc<dyn FactArchive>),
+    control: &dyn ControlStore,
+    facts: Arc<dyn FactArchive>,
     clock: &Arc<dyn Clock>,
 ) -> Result<(Enrollment, Archive), UserError> {
     let [_, _, _, _, _, _, _, _, drawn @ ..] = boot::random().to_le_bytes();

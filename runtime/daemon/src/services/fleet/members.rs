@@ -61,7 +61,8 @@ impl<'a> Members<'a> {
         let expires_at = Timestamp(self.clock.now().0.saturating_add(valid.0));
         self.record(trail, "node join-token", node.as_deref().unwrap_or("a new node"))
             .await?;
-        let (credentials, rights) = (self.credentials, Rights { tenants, groups });
+        let credentials = self.credentials;
+        let rights = Rights { tenants, groups };
         let token = on_disk(move || credentials.create_token(expires_at, returning, rights)).await?;
         Ok(JoinToken { token, expires_at })
     }

@@ -117,7 +117,8 @@ impl ClusterFleet {
 
     /// Publishes the node's number and address in its card.
     pub(super) async fn publish(&self, address: Option<String>) {
-        let (card, node) = (self.cluster.card(), self.enrollment.node);
+        let card = self.cluster.card();
+        let node = self.enrollment.node;
         if (card.fleet_number, &card.address) == (node, &address) || !self.cluster.is_trusted() {
             return;
         }
@@ -134,7 +135,8 @@ impl ClusterFleet {
 
     /// Reads the facts that gossip may not bring: the last ones of a node that has departed, and announced ones.
     async fn catch_up(&self, knowledge: &KnowledgeHandle) {
-        let (mut polls, mut seen) = (self.cluster.polls(), None);
+        let mut polls = self.cluster.polls();
+        let mut seen = None;
         loop {
             let polled = Arc::clone(&polls.borrow_and_update());
             let nodes: BTreeSet<NodeId> = polled.nodes.iter().map(|node| node.node_id).collect();
@@ -185,7 +187,8 @@ impl ClusterFleet {
 
     /// Adds the live nodes to the rows of the links, and removes the nodes that have left without being revoked.
     pub(super) fn describe(&self, rows: &mut Vec<FleetNode>) {
-        let (cards, polled) = (self.cluster.cards(), Arc::clone(&self.cluster.polls().borrow()));
+        let cards = self.cluster.cards();
+        let polled = Arc::clone(&self.cluster.polls().borrow());
         let leader = polled.nodes.first().map(|node| node.node_id);
         // By rank, so a restarted node replaces its earlier membership, which has not expired yet.
         for heartbeat in &polled.nodes {
@@ -288,7 +291,8 @@ impl ClusterFleet {
         if number == self.enrollment.node {
             return Some(self.cluster.node_id());
         }
-        let (cards, polled) = (self.cluster.cards(), Arc::clone(&self.cluster.polls().borrow()));
+        let cards = self.cluster.cards();
+        let polled = Arc::clone(&self.cluster.polls().borrow());
         let mut nodes = polled.nodes.iter().map(|node| node.node_id);
         nodes.rfind(|node_id| cards.get(node_id).is_some_and(|card| card.fleet_number == number))
     }

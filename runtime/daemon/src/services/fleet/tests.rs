@@ -11,7 +11,8 @@ use crate::config::Config;
 
 /// The fleet of a node that has not learned anything, in this folder.
 fn service(folder: PathBuf, fleet: FleetConfig) -> FleetService {
-    let (config, clock) = (Config::default(), boot::clock());
+    let config = Config::default();
+    let clock = boot::clock();
     let arguments = KnowledgeArguments::new(Arc::new(MemoryKnowledge::default()), Arc::clone(&clock), 1);
     let (_, tenants) = watch::channel(BTreeSet::new());
     let trail = ControlDb::open(folder.parent().expect("a data directory"));
@@ -37,7 +38,7 @@ async fn operators_alone_are_told_how_nodes_are_reached() {
     let problem = owner.nodes().await.expect_err("there is no fleet");
     assert_eq!(problem.code, &codes::FLEET_NONE);
 
-    Credentials::create(&folder, (1, "one"), boot::clock()).expect("the folder is new");
+    Credentials::create(&folder, 1, "one", boot::clock()).expect("the folder is new");
     let viewer = Caller {
         role: Role::Viewer,
         ..Caller::owner()
@@ -62,7 +63,7 @@ async fn a_change_is_not_lost_where_another_file_cannot_be_read() {
     let place = tempfile::tempdir().expect("a folder");
     let folder = place.path().join("fleet");
     let fleet = service(folder.clone(), FleetConfig::default());
-    let known = Credentials::create(&folder, (1, "one"), boot::clock()).expect("the folder is new");
+    let known = Credentials::create(&folder, 1, "one", boot::clock()).expect("the folder is new");
     let read = || fleet.0.parts.read(Some(known.clone()));
     let command = Credentials::open(&folder, boot::clock()).expect("it can be read");
     let revoked = command.expect("there is a fleet").revoke_node(2);
@@ -82,7 +83,7 @@ async fn a_node_looks_for_its_fleet_at_the_addresses_of_its_configuration() {
     let other = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
     let address = other.local_addr().expect("it is bound").to_string();
     // Before the exchange begins, the knowledge takes its node for the one with this number.
-    Credentials::create(&folder, (0, "one"), boot::clock()).expect("the folder is new");
+    Credentials::create(&folder, 0, "one", boot::clock()).expect("the folder is new");
     let config = FleetConfig {
         listen: Some("127.0.0.1:0".to_owned()),
         seeds: vec![address],
@@ -101,7 +102,7 @@ async fn a_node_that_cannot_listen_is_outside_its_fleet() {
     let place = tempfile::tempdir().expect("a folder");
     let folder = place.path().join("fleet");
     let other = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
-    Credentials::create(&folder, (0, "one"), boot::clock()).expect("the folder is new");
+    Credentials::create(&folder, 0, "one", boot::clock()).expect("the folder is new");
     let config = FleetConfig {
         listen: Some(other.local_addr().expect("it is bound").to_string()),
         ..FleetConfig::default()

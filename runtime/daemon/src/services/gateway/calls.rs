@@ -285,7 +285,8 @@ impl Shared {
     /// Starts the call of a job, or waits for the request that has the same key and came first.
     pub(super) fn make_call(
         self: Arc<Self>,
-        (caller, job_id): (Caller, JobId),
+        caller: Caller,
+        job_id: JobId,
         question: Box<Question>,
         deltas: DeltaSink,
     ) -> PendingReply {
@@ -294,7 +295,7 @@ impl Shared {
         }
         Box::pin(async move {
             if let Some(node) = self.parts.jobs.remote_owner(job_id).await? {
-                match streams::ask(&self.parts.cluster, (node, CALL), &(job_id, question), deltas).await {
+                match streams::ask(&self.parts.cluster, node, CALL, &(job_id, question), deltas).await {
                     Ok(Some(reply)) => return Ok(reply),
                     Err(error) if error.code != &codes::OWNER_CHANGED => return Err(error),
                     _ => {}
@@ -312,7 +313,8 @@ impl Shared {
     /// Makes a call that another node has submitted here, unless a request has claimed it.
     pub(super) async fn make_forwarded_call(
         &self,
-        (job_id, question): (JobId, Box<Question>),
+        job_id: JobId,
+        question: Box<Question>,
         deltas: DeltaSink,
     ) -> Result<Option<Reply>, UserError> {
         let claim = self.parts.jobs.claim_call(job_id);

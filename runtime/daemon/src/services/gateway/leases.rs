@@ -124,7 +124,8 @@ impl Leases {
         token: &str,
         act: impl FnOnce(&mut Lease) -> Result<T, UserError>,
     ) -> Result<T, UserError> {
-        let (owner, mut all) = (owner_of(caller), self.lock());
+        let owner = owner_of(caller);
+        let mut all = self.lock();
         let lease = all.get_mut(token).filter(|lease| lease.owner == owner);
         act(lease.ok_or_else(|| lease_ended("this key holds no task with this token"))?)
     }

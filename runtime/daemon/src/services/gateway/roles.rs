@@ -106,7 +106,8 @@ impl WorkerDirectory for Shared {
 }
 
 fn archive(role: &RoleDeclaration, history: &str) -> Result<Vec<u8>, UserError> {
-    let (name, description) = (&role.name, json!(format!("{HISTORY} {history}")));
+    let name = &role.name;
+    let description = json!(format!("{HISTORY} {history}"));
     let worker = WorkerRun {
         version: role.version.clone(),
         seconds_max: role.seconds_max.unwrap_or(WorkerRun::default().seconds_max),

@@ -121,11 +121,7 @@ impl Shared {
                 now < *at + 2 * PEER_WAIT && demands.iter().any(fits)
             };
             let node = *lock(&self.hints).iter().find(wants)?.0;
-            let asked = timeout(
-                PEER_WAIT,
-                self.forward::<_, Leased>((node, LEASE), caller, request),
-            )
-            .await;
+            let asked = timeout(PEER_WAIT, self.forward::<_, Leased>(node, LEASE, caller, request)).await;
             match asked {
                 Ok(Ok(leased)) if !leased.tasks.is_empty() => return Some(leased),
                 _ => {
@@ -145,7 +141,8 @@ impl Shared {
 
     async fn forward<Q: Serialize + Sync, A: DeserializeOwned>(
         &self,
-        (node, topic): (NodeId, &'static str),
+        node: NodeId,
+        topic: &'static str,
         caller: &Caller,
         request: &Q,
     ) -> Result<A, UserError> {
@@ -162,7 +159,7 @@ impl Shared {
         message: TaskMessage,
     ) -> Result<MessageResponse, UserError> {
         match self.holder(&message.token) {
-            Some(node) => self.forward((node, MESSAGE), caller, &message).await,
+            Some(node) => self.forward(node, MESSAGE, caller, &message).await,
             None => self.leases.send(caller, message).await,
         }
     }
@@ -176,14 +173,9 @@ impl Shared {
         deltas: DeltaSink,
     ) -> Result<Reply, UserError> {
         match self.holder(&token) {
-            Some(node) => streams::ask(
-                &self.parts.cluster,
-                (node, ASK),
-                &(caller, token, question),
-                deltas,
-            )
-            .await
-            .map_err(of_lease),
+            Some(node) => streams::ask(&self.parts.cluster, node, ASK, &(caller, token, question), deltas)
+                .await
+                .map_err(of_lease),
             None => self.leases.renew(caller, &token)?.ask(question, deltas).await,
         }
     }
@@ -204,11 +196,12 @@ impl Shared {
             }
         }
         // Tokens can name any number of nodes that do not exist.
-        let (cards, mut asked) = (self.parts.cluster.cards(), Vec::new());
+        let cards = self.parts.cluster.cards();
+        let mut asked = Vec::new();
         for (count, (node, tokens)) in elsewhere.into_iter().enumerate() {
             let is_unknown = count > cards.len() && !cards.contains_key(&node);
             asked.push(async move {
-                let asking = timeout(PEER_WAIT, self.forward((node, HEARTBEAT), caller, &tokens));
+                let asking = timeout(PEER_WAIT, self.forward(node, HEARTBEAT, caller, &tokens));
                 if !is_unknown {
                     match asking.await {
                         Ok(Ok(ended)) => return ended,
@@ -234,7 +227,8 @@ impl Shared {
         self.serve(
             WANTED,
             |shared, (node, demands): (NodeId, BTreeSet<Demand>)| async move {
-                let (mut hints, now) = (lock(&shared.hints), shared.parts.clock.mono());
+                let mut hints = lock(&shared.hints);
+                let now = shared.parts.clock.mono();
                 hints.retain(|_, (_, at)| now < *at + 2 * PEER_WAIT);
                 hints.insert(node, (demands.clone(), now));
                 drop(hints);
@@ -252,9 +246,9 @@ impl Shared {
                 Ok(shared.deliver(&caller, &mut taken).await)
             },
         );
-        self.serve(CALL, |shared, (call, feed)| async move {
+        self.serve(CALL, |shared, ((job_id, question), feed)| async move {
             Ok(streams::answer(&shared.parts.cluster, feed, |deltas| {
-                shared.make_forwarded_call(call, deltas)
+                shared.make_forwarded_call(job_id, question, deltas)
             })
             .await)
         });
@@ -291,13 +285,15 @@ impl Shared {
 
     /// Returns the workers of all nodes, and the names of the nodes that did not respond.
     pub(super) async fn workers(&self) -> (Vec<WorkerGroup>, Vec<String>) {
-        let (cluster, cards) = (&self.parts.cluster, self.parts.cluster.cards());
+        let cluster = &self.parts.cluster;
+        let cards = self.parts.cluster.cards();
         let peers = cards.iter().filter(|(node, _)| **node != cluster.node_id());
         let asking = peers.map(|(node, card)| async move {
             let reply = timeout(PEER_WAIT, cluster.ask::<_, Vec<WorkerGroup>>(*node, WORKERS, &())).await;
             reply.ok().and_then(Result::ok).ok_or_else(|| card.name.clone())
         });
-        let (mut groups, mut unanswered) = (self.own_workers(), Vec::new());
+        let mut groups = self.own_workers();
+        let mut unanswered = Vec::new();
         for reply in join_all(asking).await {
             match reply {
                 Ok(more) => groups.extend(more),
@@ -329,14 +325,18 @@ impl Shared {
 
     /// Tells the other nodes of a cluster which workers this node's tasks wait for.
     pub(super) async fn keep_advertising(&self) {
-        let (cluster, mut told, mut told_at) = (&self.parts.cluster, BTreeSet::new(), Duration::ZERO);
+        let cluster = &self.parts.cluster;
+        let mut told = BTreeSet::new();
+        let mut told_at = Duration::ZERO;
         while cluster.is_shared() {
             sleep(LOOK_EVERY).await;
-            let (demands, now) = (self.parts.queues.demands(), self.parts.clock.mono());
+            let demands = self.parts.queues.demands();
+            let now = self.parts.clock.mono();
             if demands.is_empty() || demands.is_subset(&told) && now < told_at + REPEAT_EVERY {
                 continue;
             }
-            let (cards, wanted) = (cluster.cards(), (cluster.node_id(), &demands));
+            let cards = cluster.cards();
+            let wanted = (cluster.node_id(), &demands);
             let peers = cards
                 .keys()
                 .filter(|node| **node != cluster.node_id() && cluster.is_responsive(**node));
@@ -345,7 +345,8 @@ impl Shared {
                 peers.map(|node| timeout(PEER_WAIT, cluster.ask_directly::<_, ()>(*node, WANTED, &wanted))),
             )
             .await;
-            (told, told_at) = (demands, now);
+            told = demands;
+            told_at = now;
         }
     }
 }

@@ -17,7 +17,8 @@ pub(super) type Streamed<A> = (Result<A, UserError>, Vec<Relayed>);
 /// Has a node make a call, and passes its stream to `deltas`.
 pub(super) async fn ask<A: DeserializeOwned>(
     cluster: &Cluster,
-    (node, topic): (NodeId, &'static str),
+    node: NodeId,
+    topic: &'static str,
     request: &(impl Serialize + Sync),
     deltas: DeltaSink,
 ) -> Result<A, UserError> {

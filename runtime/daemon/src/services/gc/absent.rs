@@ -64,7 +64,7 @@ impl Collector {
                 };
                 let json = serde_json::json!(part).to_string();
                 let name = format!("{}{}", prefix(node), Digest::of(json.as_bytes()));
-                rows::save(&*self.arguments.control, SPACE, (&name, 0), &[json]).await?;
+                rows::save(&*self.arguments.control, SPACE, &name, 0, &[json]).await?;
             }
         }
         Ok(())

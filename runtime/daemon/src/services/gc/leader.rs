@@ -134,7 +134,8 @@ impl Collector {
 
     /// Has the other nodes clean up after a round.
     pub(super) async fn notify_peers(&self) {
-        let (cluster, cards) = (&self.arguments.cluster, self.arguments.cluster.cards());
+        let cluster = &self.arguments.cluster;
+        let cards = self.arguments.cluster.cards();
         let peers = cards.iter().filter(|(node_id, _)| **node_id != cluster.node_id());
         let asking = peers.map(|(node_id, card)| async move {
             if let Err(problem) = cluster.ask::<_, ()>(*node_id, COLLECTED, &()).await {

@@ -190,7 +190,7 @@ impl Collector {
             inputs::uploads_of(spec).map(|key| mark(&key.tenant, &ErasureSubject::Upload(key.digest)));
         let marks: Vec<String> = own.chain(uploads).collect();
         if !marks.is_empty() {
-            rows::save(&*self.arguments.control, SPACE, (&job_id.to_string(), 0), &marks).await?;
+            rows::save(&*self.arguments.control, SPACE, &job_id.to_string(), 0, &marks).await?;
         }
         Ok(())
     }

@@ -44,7 +44,7 @@ impl Link {
     }
 
     pub(crate) async fn save(&self, control: &dyn ControlStore) -> Result<(), StoreError> {
-        rows::save(control, SPACE, (&self.name(), 0), &[""; 0])
+        rows::save(control, SPACE, &self.name(), 0, &[""; 0])
             .await
             .map(drop)
     }

@@ -20,7 +20,7 @@ use crate::services::jobs::testing::{Journal, store_with};
 #[test]
 fn a_job_goes_by_its_age_or_to_make_room() {
     let check = |(age, keep): (u64, u64), surplus: u64, expected: Option<Cause>| {
-        let cause = cause((Millis(age), Millis(keep)), surplus);
+        let cause = cause(Millis(age), Millis(keep), surplus);
         assert_eq!(
             cause, expected,
             "{age} ms old, kept for {keep}, {surplus} bytes too many"
@@ -104,7 +104,8 @@ async fn old_jobs_and_documents_go_unless_they_are_kept_or_needed() {
     let laid_out = dir.join("programs/b3-0");
     fs::create_dir_all(&laid_out).expect("a folder");
     fs::write(laid_out.join("say"), "echo").expect("a program");
-    let (ended, open) = (JobId::new(1, 1), JobId::new(1, 2));
+    let ended = JobId::new(1, 1);
+    let open = JobId::new(1, 2);
     let result = Blob::new(*b"They go home.");
     let succeeded = JobEvent::JobSucceeded {
         output: Some(result.digest()),

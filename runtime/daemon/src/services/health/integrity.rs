@@ -89,7 +89,7 @@ struct Watcher {
 }
 
 /// Keeps [`Concern::Store`] up to date, until the task is dropped.
-pub(super) async fn watch((vitals, store): (Vitals, Arc<SqliteStore>)) {
+pub(super) async fn watch(vitals: Vitals, store: Arc<SqliteStore>) {
     let mut watcher = Watcher {
         vitals,
         store,
@@ -127,7 +127,8 @@ impl Watcher {
                 self.schedule.pages = run;
             }
             if last == CheckStage::Contents {
-                (self.schedule.full, self.schedule.is_suspect) = (run, false);
+                self.schedule.full = run;
+                self.schedule.is_suspect = false;
             }
             if stage == last || found != Ok(None) {
                 break;

@@ -163,7 +163,8 @@ impl ControlStore for Row {
 
 #[tokio::test]
 async fn the_disk_is_asked_by_a_row_that_is_written_again_and_again() {
-    let (clock, row) = (Hands::default(), Row::default());
+    let clock = Hands::default();
+    let row = Row::default();
     for version in 1..4_u64 {
         clock.pass(TICK_EVERY);
         write(&row, &clock).await.expect("it can be written");

@@ -54,7 +54,7 @@ impl Shared {
                 ControlChange::Swap(ControlSpace::Levels, ControlRow { name, version, value })
             }
         };
-        let mut entry = self.entry(("degrade", &degradation.scope), caller);
+        let mut entry = self.entry("degrade", &degradation.scope, caller);
         entry.outcome = format!("level {}", u8::from(degradation.level));
         Ok(self.control.record(entry, Some(change)).await?)
     }

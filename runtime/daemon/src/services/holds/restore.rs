@@ -39,7 +39,7 @@ async fn hold(control: &dyn ControlStore, now: Timestamp) -> Result<(), UserErro
         Ok::<_, StoreError>(row.map_or(0, |row| row.version))
     };
     let space = ControlSpace::Settings;
-    while !rows::save(control, space, (RESTORED, version(space, RESTORED).await?), &now).await? {}
+    while !rows::save(control, space, RESTORED, version(space, RESTORED).await?, &now).await? {}
     // A schedule without a row catches nothing up.
     for row in rows::all(control, ControlSpace::Schedules).await? {
         control

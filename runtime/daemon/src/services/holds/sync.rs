@@ -66,7 +66,8 @@ impl Shared {
 
     /// Applies the stored levels, and returns the versions of their rows by name.
     pub(super) async fn sync_levels(&self) -> Result<BTreeMap<String, u64>, UserError> {
-        let (mut known, mut versions) = (Vec::new(), BTreeMap::new());
+        let mut known = Vec::new();
+        let mut versions = BTreeMap::new();
         for row in rows::all(&*self.control, ControlSpace::Levels).await? {
             match stored::decode::<Degradation>("the record of a degradation level", &row.value) {
                 Ok(degradation) => known.push(degradation),

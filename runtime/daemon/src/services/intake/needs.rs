@@ -78,7 +78,8 @@ impl Equipment {
                 }
             }
         }
-        let (providers, scripts) = (self.models.providers_with_keys(), self.models.script_names());
+        let providers = self.models.providers_with_keys();
+        let scripts = self.models.script_names();
         offers.extend(providers.iter().map(|name| format!("provider:{name}")));
         offers.extend(scripts.iter().map(|name| format!("script:{name}")));
         let probed = self.probed.lock().unwrap_or_else(PoisonError::into_inner).clone();

@@ -107,7 +107,8 @@ impl Acting {
             Some(name) => Some(self.shared.turns.take(name).await),
             None => None,
         };
-        let (acting, spec) = (Arc::clone(self), self.own_spec(spec));
+        let acting = Arc::clone(self);
+        let spec = self.own_spec(spec);
         let submitting = tasks.carry_out(async move {
             let shared = &acting.shared;
             let shadowed = shared
@@ -254,7 +255,8 @@ impl Acting {
         tasks: &Tasks,
         spec: JobSpec,
     ) -> Result<Forecast, UserError> {
-        let (acting, spec) = (Arc::clone(self), self.own_spec(spec));
+        let acting = Arc::clone(self);
+        let spec = self.own_spec(spec);
         let forecasting = tasks.carry_out(async move {
             let _room = acting.shared.room(&acting.caller, &spec.tenant)?;
             let forecast = acting.shared.node.forecast(acting.admit(spec).await?).await;
@@ -317,7 +319,8 @@ impl Acting {
         {
             return Ok(None);
         }
-        let (acting, turn) = (Arc::clone(self), self.shared.turn_with(job_id).await);
+        let acting = Arc::clone(self);
+        let turn = self.shared.turn_with(job_id).await;
         let asked = logging.await?;
         let changing = tasks.carry_out(async move {
             let (end, begun) = asked
@@ -376,7 +379,8 @@ impl Acting {
             model,
         }: Resumption,
     ) -> Result<Begun, UserError> {
-        let (node, job_id) = (&self.shared.node, row.job_id);
+        let node = &self.shared.node;
+        let job_id = row.job_id;
         self.readmit(job_id).await?;
         if let Some(model) = &model {
             if invalid.is_some() {
@@ -415,7 +419,8 @@ impl Acting {
 
     /// Starts a run with what a person asks of a job. If it cannot run here now, records the request and makes the job due.
     async fn resume_for(&self, row: &JobRow, request: JobRequest) -> Result<Begun, UserError> {
-        let (shared, job_id) = (&self.shared, row.job_id);
+        let shared = &self.shared;
+        let job_id = row.job_id;
         // Another caller may have begun a run meanwhile.
         if shared.node.tell(job_id, request.clone()).await? {
             return Ok(None);
@@ -443,7 +448,8 @@ impl Acting {
     }
 
     async fn cancel(&self, row: &JobRow) -> Result<JobEnd, UserError> {
-        let (shared, job_id) = (&self.shared, row.job_id);
+        let shared = &self.shared;
+        let job_id = row.job_id;
         shared.acquire(job_id, &row.tenant).await?;
         let end = shared.node.cancel(job_id).await;
         shared.release(job_id, &row.tenant, Held::MayResume).await;

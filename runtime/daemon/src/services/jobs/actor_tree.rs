@@ -45,7 +45,7 @@ pub(super) async fn of_cluster(
     let others = cards
         .iter()
         .filter(|(node, _)| **node != shared.cluster.node_id());
-    let others = others.map(|(node, card)| of_peer(shared, (*node, &card.name), wall.caller(), &jobs));
+    let others = others.map(|(node, card)| of_peer(shared, *node, &card.name, wall.caller(), &jobs));
     let (own, others) = tokio::join!(of_node(shared, wall.caller(), &jobs), join_all(others));
     let mut tree = ActorTree::default();
     tree.nodes = others;
@@ -66,8 +66,8 @@ pub(super) async fn of_node(shared: &Shared, caller: &Caller, jobs: &JobSet) -> 
     shared.node.actor_tree(name, caller.tenant.is_none(), shows).await
 }
 
-async fn of_peer(shared: &Shared, (node, name): (NodeId, &str), caller: &Caller, jobs: &JobSet) -> NodeTree {
-    let asking = tokio::time::timeout(REPLY_WAIT, shared.forward((node, peers::TREE), caller, jobs));
+async fn of_peer(shared: &Shared, node: NodeId, name: &str, caller: &Caller, jobs: &JobSet) -> NodeTree {
+    let asking = tokio::time::timeout(REPLY_WAIT, shared.forward(node, peers::TREE, caller, jobs));
     let error = match asking.await.map(peers::Forwarded::into_result) {
         Ok(Ok(tree)) => return tree,
         Ok(Err(problem)) => problem.message,
@@ -98,7 +98,7 @@ pub(super) async fn crash(shared: &Shared, wall: &Wall, actor: &str) -> Result<A
     }
     let crashed = match node.filter(|node| *node != shared.node.id()) {
         Some(node) => shared
-            .forward((node, peers::CRASH), caller, &row)
+            .forward(node, peers::CRASH, caller, &row)
             .await
             .into_result(),
         None => crash_here(shared, caller, &row).await,

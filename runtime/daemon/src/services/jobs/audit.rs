@@ -80,7 +80,8 @@ pub(super) async fn page(wall: &Wall, query: CallAuditQuery) -> Result<CallAudit
     require_role(wall.caller(), Role::Operator)?;
     let start = query.after.as_deref().map(Cursor::parse).transpose()?;
     let (jobs, beyond) = jobs_from(wall, start).await?;
-    let (mut rows, mut work) = (Vec::new(), 0);
+    let mut rows = Vec::new();
+    let mut work = 0;
     for job in jobs.iter().filter(|job| overlaps(&query, job)) {
         let resumed = start.filter(|start| start.job_id == job.job_id);
         let mut next = resumed.or(Some(Cursor::start_of(job.job_id)));
@@ -91,7 +92,8 @@ pub(super) async fn page(wall: &Wall, query: CallAuditQuery) -> Result<CallAudit
                 batch => batch?,
             };
             rows.extend(batch.calls.into_iter().filter(|call| selects(&query, call)));
-            (work, next) = (work + JOB_WORK + batch.work, batch.next);
+            work = work + JOB_WORK + batch.work;
+            next = batch.next;
         }
         rows[first..].sort_by_key(|call| call.at);
         if let Some(cursor) = next {

@@ -19,7 +19,8 @@ pub(super) async fn list(wall: &Wall, filter: CallFilter) -> Result<Vec<CallView
     let has_id = filter.id_prefix.is_some();
     let calls = wall.calls(filter).await?;
     let is_lookup = has_id && calls.len() == 1;
-    let (mut views, mut bytes) = (Vec::new(), 0);
+    let mut views = Vec::new();
+    let mut bytes = 0;
     for call in calls {
         let (mut view, read) = load(call).await?;
         if let Some(result) = view.result.as_mut().filter(|_| !is_lookup) {
@@ -35,7 +36,7 @@ pub(super) async fn list(wall: &Wall, filter: CallFilter) -> Result<Vec<CallView
 }
 
 /// Returns the call with this call id or latest approval id. The error is the same for another tenant's call and for none.
-pub(super) async fn find(wall: &Wall, (noun, id): (&str, String)) -> Result<VisibleCall, UserError> {
+pub(super) async fn find(wall: &Wall, noun: &str, id: String) -> Result<VisibleCall, UserError> {
     let missing = UserError::new(&codes::CALL_NOT_FOUND, format!("no such {noun} {id}"));
     let filter = CallFilter {
         id_prefix: Some(id),
@@ -47,7 +48,7 @@ pub(super) async fn find(wall: &Wall, (noun, id): (&str, String)) -> Result<Visi
 
 /// Returns a call as it is now.
 pub(super) async fn current(wall: &Wall, row: &CallRow) -> Result<CallView, UserError> {
-    let call = find(wall, ("effect", row.call_id.to_string())).await?;
+    let call = find(wall, "effect", row.call_id.to_string()).await?;
     Ok(load(call).await?.0)
 }
 

@@ -76,7 +76,8 @@ impl Claims {
 
     async fn pass(&mut self) -> Result<(), UserError> {
         let shared = Arc::clone(&self.shared);
-        let (cluster, now) = (&shared.cluster, shared.clock.now());
+        let cluster = &shared.cluster;
+        let now = shared.clock.now();
         let hour = pace::hour(now);
         if (!cluster.is_shared() || cluster.is_leader()) && std::mem::replace(&mut self.hour, hour) != hour {
             self.runs.spawn(opening::wake_held(Arc::clone(&shared)));

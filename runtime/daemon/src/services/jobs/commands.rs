@@ -97,7 +97,8 @@ pub(super) fn on<Q, A, F>(
     A: Serialize + Send + 'static,
     F: Future<Output = Result<A, UserError>> + Send + 'static,
 {
-    let (shared, tasks) = (Arc::downgrade(&service.shared), service.tasks.downgrade());
+    let shared = Arc::downgrade(&service.shared);
+    let tasks = service.tasks.downgrade();
     service.shared.cluster.serve(topic, move |request| {
         let alive = shared.upgrade().zip(tasks());
         let handling = alive.map(|(shared, tasks)| handle(JobService { shared, tasks }, request));

@@ -33,7 +33,8 @@ pub(super) async fn compare(wall: &Wall, [from, to]: [JobId; 2]) -> Result<Compa
 /// What is compared of a job.
 async fn sheet_of(wall: &Wall, job: &JobRow) -> Result<Sheet, UserError> {
     let visible = wall.pass(job.job_id).await?;
-    let (mut account, mut next) = (Account::new(job.job_id), 1);
+    let mut account = Account::new(job.job_id);
+    let mut next = 1;
     loop {
         let frames = visible.frames(next, FRAMES_AT_ONCE).await?;
         let Some(last) = frames.last() else { break };

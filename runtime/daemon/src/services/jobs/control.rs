@@ -72,7 +72,8 @@ impl Control {
         job_id: JobId,
         change: Change,
     ) -> Result<Option<JobEnd>, UserError> {
-        let (Router { acting, tasks }, logging) = (&self.0, self.record(command, job_id));
+        let Router { acting, tasks } = &self.0;
+        let logging = self.record(command, job_id);
         // A request may reach a running lead without a turn, and a change in a cluster may go to another node.
         if !acting.shared.cluster.is_shared() && !matches!(change, Change::Request(_)) {
             return acting.change(tasks, job_id, change, logging).await;
@@ -93,11 +94,11 @@ impl Control {
 
     /// Logs a command on a job. The journal records only who submitted the job and who answered it.
     async fn record(&self, command: &str, job_id: JobId) -> Result<Asked, UserError> {
-        self.record_on((command, &job_id.to_string()), job_id).await
+        self.record_on(command, &job_id.to_string(), job_id).await
     }
 
     /// Logs a command on an object that belongs to a job.
-    async fn record_on(&self, (command, object): (&str, &str), job_id: JobId) -> Result<Asked, UserError> {
+    async fn record_on(&self, command: &str, object: &str, job_id: JobId) -> Result<Asked, UserError> {
         let Some(control) = &self.0.acting.shared.control else {
             return Ok(Asked::default());
         };
@@ -208,13 +209,13 @@ impl JobControl for Control {
                 return Err(lacks(caller, "the permission `approver`"));
             }
             let id = approval_id.to_string();
-            let call = calls::find(wall, ("approval", id.clone())).await?.into_row();
+            let call = calls::find(wall, "approval", id.clone()).await?.into_row();
             let command = match verdict {
                 Verdict::Approve => "approval approve",
                 Verdict::Edit(_) => "approval approve --args",
                 Verdict::Deny(_) => "approval deny",
             };
-            let asked = self.record_on((command, &id), call.job_id).await?;
+            let asked = self.record_on(command, &id, call.job_id).await?;
             let answering = async {
                 if let Verdict::Edit(arguments) = &verdict {
                     if !arguments.is_object() {
@@ -246,13 +247,13 @@ impl JobControl for Control {
                 return Err(lacks(caller, "the permission `approver` or the role operator"));
             }
             let id = call_id.to_string();
-            let call = calls::find(wall, ("effect", id.clone())).await?.into_row();
+            let call = calls::find(wall, "effect", id.clone()).await?.into_row();
             let command = match resolution.finding {
                 Finding::Done => "effect resolve --done",
                 Finding::Failed => "effect resolve --failed",
                 Finding::Retry => "effect resolve --retry",
             };
-            let asked = self.record_on((command, &id), call.job_id).await?;
+            let asked = self.record_on(command, &id, call.job_id).await?;
             let kind = CallAnswerKind::Resolution(resolution);
             asked.settled(self.answer_call(&call, kind).await).await
         })

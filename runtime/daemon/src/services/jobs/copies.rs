@@ -82,9 +82,8 @@ impl Acting {
     }
 
     async fn check_fork(&self, parent: &JobRow, request: &ForkRequest) -> Result<(), UserError> {
-        let (job_id, refused) = (parent.job_id, |message: String| {
-            Err(UserError::new(&codes::REQUEST_INVALID, message))
-        });
+        let job_id = parent.job_id;
+        let refused = |message: String| Err(UserError::new(&codes::REQUEST_INVALID, message));
         if parent.bundle.as_deref() == Some(CALL_BUNDLE) {
             return refused(format!(
                 "{job_id} is a call of the model endpoint, which only its client can repeat"
@@ -147,14 +146,17 @@ impl Acting {
         if let Some(model) = request.model {
             spec.use_only(model);
         }
-        (spec.name, spec.draft) = (name_of_copy("fork", &spec.name), !request.live);
-        (spec.trace, spec.work.cache) = (None, None);
+        spec.name = name_of_copy("fork", &spec.name);
+        spec.draft = !request.live;
+        spec.trace = None;
+        spec.work.cache = None;
         self.shared
             .ask_admission(move |admission| {
                 spec.bundle.take_if(|_| request.bundle.is_some());
                 admission.check_fork(&caller, &spec)?;
                 // The inputs and the parent's bundle are journaled in a form that no caller may submit.
-                let (inputs, kept) = (std::mem::take(&mut spec.inputs), spec.bundle.take());
+                let inputs = std::mem::take(&mut spec.inputs);
+                let kept = spec.bundle.take();
                 let admitted = admission.admit(
                     &caller,
                     JobSpec {
@@ -185,7 +187,8 @@ impl Acting {
 
     /// Runs the shadow of a job that has just started, if its rollout wants one. Live jobs keep half of the slots to themselves.
     pub(super) async fn shadow(&self, rollouts: &Rollouts, live: JobId, spec: JobSpec) {
-        let (places, most) = (&self.shared.places, self.shared.admission.jobs_max(&spec.tenant));
+        let places = &self.shared.places;
+        let most = self.shared.admission.jobs_max(&spec.tenant);
         let running = places.counts().get(&spec.tenant).copied().unwrap_or_default();
         if 2 * places.free(Pool::All) <= places.jobs_max() || most.is_some_and(|most| 2 * running >= most) {
             return;

@@ -132,11 +132,12 @@ impl Leads {
     pub(super) async fn following(
         &self,
         store: &dyn Store,
-        (job_id, next_seq): (JobId, u64),
+        job_id: JobId,
+        next_seq: u64,
         looks: u32,
     ) -> Result<Following, StoreError> {
         if let Self::Own(shared) = self {
-            return following(shared, (job_id, next_seq), looks).await;
+            return following(shared, job_id, next_seq, looks).await;
         }
         if looks.is_multiple_of(LOOKS_PER_STATUS) {
             let row = store.job(job_id).await?;
@@ -183,7 +184,8 @@ async fn active_among(shared: &Shared, jobs: &[JobRow]) -> Result<Vec<Assignment
 /// Waits for what follows the last frame of a job that this daemon or its cluster may run.
 async fn following(
     shared: &Shared,
-    (job_id, next_seq): (JobId, u64),
+    job_id: JobId,
+    next_seq: u64,
     looks: u32,
 ) -> Result<Following, StoreError> {
     let is_shared = shared.cluster.is_shared();

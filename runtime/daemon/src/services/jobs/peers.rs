@@ -53,7 +53,8 @@ impl Shared {
     /// Has another node do something for a caller. That node checks the tenant, and writes nothing to the audit log.
     pub(super) async fn forward<Q: Serialize + Sync, A: DeserializeOwned>(
         &self,
-        (node, topic): (NodeId, &'static str),
+        node: NodeId,
+        topic: &'static str,
         caller: &Caller,
         request: &Q,
     ) -> Forwarded<A> {
@@ -73,7 +74,8 @@ impl Shared {
 
     /// Returns the nodes that accept jobs, the least loaded first.
     pub(super) fn accepting_nodes(&self) -> Vec<NodeId> {
-        let (cards, mut nodes) = (self.cluster.cards(), self.cluster.polls().borrow().nodes.clone());
+        let cards = self.cluster.cards();
+        let mut nodes = self.cluster.polls().borrow().nodes.clone();
         let jobs_max = |node: &NodeId| {
             cards
                 .get(node)
@@ -87,7 +89,8 @@ impl Shared {
 
     /// Returns the other nodes that accept jobs and list these resources, the least loaded first.
     pub(super) fn peers_with(&self, needs: &Resources) -> Vec<NodeId> {
-        let (cards, mut nodes) = (self.cluster.cards(), self.accepting_nodes());
+        let cards = self.cluster.cards();
+        let mut nodes = self.accepting_nodes();
         let has_all = |card: &NodeCard| needs.iter().all(|need| is_offered(need, &card.offers));
         nodes.retain(|node| *node != self.cluster.node_id() && cards.get(node).is_some_and(has_all));
         nodes

@@ -49,7 +49,7 @@ impl Router {
         let mut tries = 1;
         loop {
             let here = Box::pin(self.acting.submit(&self.tasks, spec.clone(), key.clone()));
-            match self.place(spec, here, (peers::SUBMIT, &request)).await {
+            match self.place(spec, here, peers::SUBMIT, &request).await {
                 // Another node has the key, or had it until it died.
                 Err(problem)
                     if problem.code == &codes::OWNER_CHANGED && key.is_some() && tries < TRIES_MAX => {}
@@ -66,7 +66,7 @@ impl Router {
         if !self.acting.shared.cluster.is_shared() {
             return here.await;
         }
-        self.place(&spec, here, (peers::FORECAST, &spec)).await
+        self.place(&spec, here, peers::FORECAST, &spec).await
     }
 
     /// Forks a job on a node that can run the fork.
@@ -74,7 +74,7 @@ impl Router {
         match self.acting.fork(&self.tasks, parent, request.clone()).await {
             Err(refusal) if is_local(&refusal) => {
                 let nodes = self.acting.shared.peers_with(&Resources::new());
-                self.ask_in_turn(nodes, (peers::FORK, &(parent, request)), refusal)
+                self.ask_in_turn(nodes, peers::FORK, &(parent, request), refusal)
                     .await
                     .into_result()
             }
@@ -87,7 +87,8 @@ impl Router {
         &self,
         spec: &JobSpec,
         here: impl Future<Output = Result<A, UserError>>,
-        request: (&'static str, &Q),
+        topic: &'static str,
+        request: &Q,
     ) -> Result<A, UserError> {
         let Acting { shared, caller, .. } = &*self.acting;
         let mut needs = self.acting.needs(spec).await?;
@@ -102,7 +103,7 @@ impl Router {
         // No card lists all programs and secrets, so each peer checks them itself.
         needs.retain(|need| !need.starts_with("program:") && !need.starts_with("secret:"));
         match self
-            .ask_in_turn(shared.peers_with(&needs), request, refusal)
+            .ask_in_turn(shared.peers_with(&needs), topic, request, refusal)
             .await
             .into_result()
         {
@@ -119,12 +120,13 @@ impl Router {
     async fn ask_in_turn<Q: Serialize + Sync, A: DeserializeOwned>(
         &self,
         nodes: Vec<NodeId>,
-        (topic, request): (&'static str, &Q),
+        topic: &'static str,
+        request: &Q,
         mut refusal: UserError,
     ) -> Forwarded<A> {
         let Acting { shared, caller, .. } = &*self.acting;
         for node in nodes {
-            match shared.forward((node, topic), caller, request).await {
+            match shared.forward(node, topic, caller, request).await {
                 Forwarded::Replied(Err(problem)) if is_local(&problem) => {
                     if refusal.code == &codes::NO_NODE {
                         refusal = problem;
@@ -139,7 +141,8 @@ impl Router {
     /// Changes a job, wherever it runs. Returns the end of a cancelled job.
     pub(super) async fn change(&self, job_id: JobId, change: Change) -> Result<Option<JobEnd>, UserError> {
         let Acting { shared, wall, .. } = &*self.acting;
-        let (mut tries, mut may_be_applied) = (1, false);
+        let mut tries = 1;
+        let mut may_be_applied = false;
         loop {
             wall.row(job_id).await?;
             let problem = match self.try_change(job_id, &change).await {
@@ -169,7 +172,7 @@ impl Router {
         let Acting { shared, caller, .. } = &*self.acting;
         let request = (job_id, change);
         match shared.remote_owner(job_id).await {
-            Ok(Some(owner)) => return shared.forward((owner, peers::CHANGE), caller, &request).await,
+            Ok(Some(owner)) => return shared.forward(owner, peers::CHANGE, caller, &request).await,
             Ok(None) => {}
             Err(problem) => return Forwarded::Replied(Err(problem)),
         }
@@ -181,7 +184,7 @@ impl Router {
             Err(refusal) if is_local(&refusal) => {
                 // A stored job may need what no card lists, such as a path.
                 let nodes = shared.peers_with(&Resources::new());
-                self.ask_in_turn(nodes, (peers::CHANGE, &request), refusal).await
+                self.ask_in_turn(nodes, peers::CHANGE, &request, refusal).await
             }
             outcome => Forwarded::Replied(outcome),
         }

@@ -49,13 +49,15 @@ impl Journal {
     /// Adds a call of `lookup`, which no rule applies to.
     pub(crate) fn read(&mut self) {
         let (seq, call_id) = self.next_call();
-        self.record(seq, (call_id, "lookup"));
+        self.record(seq, call_id, "lookup");
     }
 
     /// Adds a call of `refund` that ends in this state. One that is done has a step.
     pub(crate) fn write(&mut self, state: CallState, arguments: &Value, result: &str) -> ToolCallId {
-        let ((seq, call_id), task_id) = (self.next_call(), self.task_id);
-        let (arguments, result) = (arguments_blob(arguments), Blob::new(result.as_bytes().to_vec()));
+        let (seq, call_id) = self.next_call();
+        let task_id = self.task_id;
+        let arguments = arguments_blob(arguments);
+        let result = Blob::new(result.as_bytes().to_vec());
         let approval = (state == CallState::Waiting).then(|| ApprovalTerms {
             binding: Digest::of(b"rule"),
             quorum: 2,
@@ -89,7 +91,7 @@ impl Journal {
             });
         }
         if state == CallState::Done {
-            self.record(seq, (call_id, "refund"));
+            self.record(seq, call_id, "refund");
         }
         self.blobs.extend([arguments, result]);
         call_id
@@ -118,8 +120,10 @@ impl Journal {
         (self.steps, ToolCallId::derive(step_id, "tool", "{}"))
     }
 
-    fn record(&mut self, seq: u32, (call_id, tool): (ToolCallId, &str)) {
-        let (task_id, tool, body) = (self.task_id, tool.to_owned(), Digest::of(b"{}"));
+    fn record(&mut self, seq: u32, call_id: ToolCallId, tool: &str) {
+        let task_id = self.task_id;
+        let tool = tool.to_owned();
+        let body = Digest::of(b"{}");
         let step = StepRecord {
             step_id: StepId::derive(task_id, seq),
             seq,
@@ -154,7 +158,8 @@ pub(super) fn wall_of(store: &Arc<dyn Store>, tenant: &str) -> Wall {
     let leads = Leads::Other(Arc::new(|| false), boot::clock());
     Wall::new(
         caller.expect("the owner sees it"),
-        (Arc::clone(store), Arc::default()),
+        Arc::clone(store),
+        Arc::default(),
         leads,
     )
 }

@@ -64,7 +64,7 @@ pub(super) struct CallBodies {
 
 impl Wall {
     /// The wall before this caller.
-    pub(super) fn new(caller: Caller, (store, bodies): (Arc<dyn Store>, Arc<Bodies>), leads: Leads) -> Self {
+    pub(super) fn new(caller: Caller, store: Arc<dyn Store>, bodies: Arc<Bodies>, leads: Leads) -> Self {
         Self {
             caller,
             behind: Arc::new(Behind { store, bodies, leads }),
@@ -276,7 +276,7 @@ impl VisibleJob {
     /// Waits for what comes behind its last frame; see [`Leads::following`].
     pub(super) async fn following(&self, next_seq: u64, looks: u32) -> Result<Following, StoreError> {
         let Behind { store, leads, .. } = &*self.behind;
-        leads.following(&**store, (self.job_id, next_seq), looks).await
+        leads.following(&**store, self.job_id, next_seq, looks).await
     }
 }
 
@@ -288,7 +288,8 @@ impl VisibleCall {
 
     /// Reads its arguments, reason and result.
     pub(super) async fn bodies(&self) -> Result<CallBodies, StoreError> {
-        let (store, row) = (&self.behind.store, &self.row);
+        let store = &self.behind.store;
+        let row = &self.row;
         let optional = |digest: Option<Digest>| OptionFuture::from(digest.map(|digest| store.blob(digest)));
         Ok(CallBodies {
             arguments: store.blob(row.arguments_digest).await?,
@@ -304,7 +305,9 @@ pub(super) fn require_role(caller: &Caller, least: Role) -> Result<(), UserError
     if caller.role >= least {
         return Ok(());
     }
-    let (name, role, least) = (&caller.name, caller.role.as_str(), least.as_str());
+    let name = &caller.name;
+    let role = caller.role.as_str();
+    let least = least.as_str();
     let message = format!("{name} has the role {role}, but this request requires the role {least}");
     Err(UserError::new(&codes::CALLER_REFUSED, message))
 }

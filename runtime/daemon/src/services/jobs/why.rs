@@ -35,7 +35,7 @@ pub(super) async fn explain(wall: &Wall, job_id: JobId) -> Result<Why, UserError
         && let Some(owner) = shared.remote_owner(job_id).await?
         && shared.cluster.is_responsive(owner)
     {
-        let asking = shared.forward((owner, peers::WHY), wall.caller(), &job_id);
+        let asking = shared.forward(owner, peers::WHY, wall.caller(), &job_id);
         if let Ok(peers::Forwarded::Replied(why)) = tokio::time::timeout(OWNER_WAIT, asking).await {
             return why;
         }
@@ -48,11 +48,11 @@ pub(super) async fn explain_here(wall: &Wall, job_id: JobId) -> Result<Why, User
     let mut job = wall.row(job_id).await?;
     let visible = wall.pass(job_id).await?;
     let leads = visible.leads();
-    let mut led = led_by((wall, leads), &job).await?;
+    let mut led = led_by(wall, leads, &job).await?;
     if matches!(led, Led::Not(_)) && !job.status.is_terminal() {
         // Its run may have ended behind the first look, and has said how; or another one has begun.
         job = visible.row().await?;
-        led = led_by((wall, leads), &job).await?;
+        led = led_by(wall, leads, &job).await?;
     }
     let clock = match leads {
         Leads::Own(shared) => &shared.clock,
@@ -87,7 +87,7 @@ pub(super) async fn explain_here(wall: &Wall, job_id: JobId) -> Result<Why, User
 }
 
 /// Whether a lead works on a job.
-async fn led_by((wall, leads): (&Wall, &Leads), job: &JobRow) -> Result<Led, UserError> {
+async fn led_by(wall: &Wall, leads: &Leads, job: &JobRow) -> Result<Led, UserError> {
     let Leads::Own(shared) = leads else {
         let is_led = wall.view(job.job_id).await?.is_led;
         return Ok(if is_led { Led::Now } else { Led::Not(None) });
@@ -111,7 +111,8 @@ async fn led_by((wall, leads): (&Wall, &Leads), job: &JobRow) -> Result<Led, Use
 
 /// Why the daemon does not go on with a job yet.
 async fn room(shared: &Shared, row: Assignment, caller: &Caller) -> Result<Room, UserError> {
-    let (cluster, tenant) = (&shared.cluster, &row.tenant);
+    let cluster = &shared.cluster;
+    let tenant = &row.tenant;
     if row.owner.is_some_and(|owner| owner != cluster.node_id()) {
         return Ok(Room::OwnerSilent);
     }
@@ -146,7 +147,8 @@ async fn room(shared: &Shared, row: Assignment, caller: &Caller) -> Result<Room,
 
 /// Reads the tasks of a job; `blocked` are those with a call that waits for a person.
 async fn tasks(job: &VisibleJob, blocked: &BTreeSet<TaskId>) -> Result<SeenTasks, StoreError> {
-    let (mut seen, mut from) = (SeenTasks::default(), 0);
+    let mut seen = SeenTasks::default();
+    let mut from = 0;
     loop {
         let page = job.tasks_at(from..from + PAGE_ROWS).await?;
         let is_last = (page.len() as u64) < PAGE_ROWS;

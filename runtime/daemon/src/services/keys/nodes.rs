@@ -67,7 +67,8 @@ impl Shared {
     }
 
     async fn check(&self, cluster: &Cluster, loaded: &mut Option<u64>) -> Result<(), UserError> {
-        let (node_id, renewal) = (cluster.node_id(), None);
+        let node_id = cluster.node_id();
+        let renewal = None;
         let polled = cluster.coordinator().poll(Poll { node_id, renewal }).await?;
         let version = Some(
             polled
@@ -88,7 +89,8 @@ impl Shared {
         &self,
         work: impl Future<Output = Result<T, UserError>>,
     ) -> Result<T, UserError> {
-        let (space, name) = (ControlSpace::GivenKeys, || CREATOR.to_owned());
+        let space = ControlSpace::GivenKeys;
+        let name = || CREATOR.to_owned();
         let Some(own_id) = self.peers.own_id() else {
             return work.await;
         };

@@ -509,11 +509,14 @@ async fn no_key_revokes_itself() {
 #[tokio::test]
 async fn nodes_that_start_at_once_have_one_first_admin() {
     for is_given in [false, true] {
-        let (bed, (_, nodes)) = (bed().await, two_nodes().await);
-        let (one, two) = (&bed.keys, &opened(&bed.control, &bed.clock).await);
+        let bed = bed().await;
+        let (_, nodes) = two_nodes().await;
+        let one = &bed.keys;
+        let two = &opened(&bed.control, &bed.clock).await;
         one.follow(&nodes[0]);
         two.follow(&nodes[1]);
-        let (file, given) = (bed.folder.path().join("given"), KeyText::make(true, [1, 2]).0);
+        let file = bed.folder.path().join("given");
+        let given = KeyText::make(true, [1, 2]).0;
         std::fs::write(&file, &given).expect("a file");
         std::fs::set_permissions(&file, Permissions::from_mode(0o600)).expect("it is one's own");
         let start = async |keys: &Keys| {
@@ -533,7 +536,8 @@ async fn nodes_that_start_at_once_have_one_first_admin() {
 
 #[tokio::test]
 async fn unknown_keys_share_their_lookups_and_a_new_one_counts_at_once() {
-    let (bed, (tables, nodes)) = (bed().await, two_nodes().await);
+    let bed = bed().await;
+    let (tables, nodes) = two_nodes().await;
     let other = opened(&bed.control, &bed.clock).await;
     other.0.peers.set(&nodes[1]);
     let invalid: Vec<String> = (0..100)

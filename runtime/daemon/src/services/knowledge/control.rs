@@ -274,7 +274,8 @@ impl Control {
             };
             return Ok(Revoking { what, seen: None });
         }
-        let (tenant, name) = (self.tenant_number(), self.caller.name.clone());
+        let tenant = self.tenant_number();
+        let name = self.caller.name.clone();
         let look = self.shared.look(None, None, move |look: &mut Look| {
             own_alone(&mut look.report.base, &what, (tenant, &name))
         });
@@ -372,7 +373,8 @@ fn own_alone(base: &mut KnowledgeBase, what: &Revoked, by: (u128, &str)) -> Resu
             "this revokes all of a tenant's knowledge at once",
         ));
     }
-    let (mut named, mut of_others) = (BTreeSet::new(), BTreeSet::new());
+    let mut named = BTreeSet::new();
+    let mut of_others = BTreeSet::new();
     for fact in base.facts() {
         match fact {
             Fact::Signal { signal, .. } if signal.author.tenant != tenant => {
@@ -384,7 +386,8 @@ fn own_alone(base: &mut KnowledgeBase, what: &Revoked, by: (u128, &str)) -> Resu
             _ => {}
         }
     }
-    let (mut seen, mut is_of_others) = (BTreeSet::new(), false);
+    let mut seen = BTreeSet::new();
+    let mut is_of_others = false;
     let mut readable = base.for_reading(None);
     readable.restrict(tenant);
     for fact in readable.facts() {

@@ -52,7 +52,8 @@ impl ExternalCalls<'_> {
             text: task_excerpt(&query.task),
             digest: Digest::of_parts([tenant.as_str(), scope.as_str(), &query.task].map(str::as_bytes)),
         });
-        let (has_episode, caller) = (query.episode.is_some(), caller_id(&self.caller.name));
+        let has_episode = query.episode.is_some();
+        let caller = caller_id(&self.caller.name);
         let recall = ExternalRecall {
             task,
             ..ExternalRecall::new(query, scope, tenant, caller, entropy::random())
@@ -220,7 +221,8 @@ impl ExternalCalls<'_> {
         if claimed >= *evidence || self.caller.is_owner {
             return Ok(claimed);
         }
-        let (own, claimed) = (evidence.as_str(), claimed.as_str());
+        let own = evidence.as_str();
+        let claimed = claimed.as_str();
         let message = format!(
             "{name} reports evidence of the class {own}, not {claimed}: use a key that was created with `--evidence {claimed}`"
         );

@@ -40,7 +40,7 @@ pub(super) async fn of(
     }
     for (job_id, tasks) in &by_job {
         if is_visible(store, caller, *job_id).await? {
-            add(&mut reach, store, (*job_id, tasks)).await?;
+            add(&mut reach, store, *job_id, tasks).await?;
         }
     }
     Ok(reach)
@@ -92,11 +92,7 @@ async fn is_visible(store: &dyn Store, caller: &Caller, job_id: JobId) -> Result
     Ok(row.is_some_and(|row| caller.sees(&row.tenant)))
 }
 
-async fn add(
-    reach: &mut Reach,
-    store: &dyn Store,
-    (job_id, tasks): (JobId, &Shown),
-) -> Result<(), StoreError> {
+async fn add(reach: &mut Reach, store: &dyn Store, job_id: JobId, tasks: &Shown) -> Result<(), StoreError> {
     reach
         .tasks
         .extend(tasks.iter().map(|(task_id, signals)| ReachedTask {

@@ -90,7 +90,8 @@ impl KnowledgeReads for Reads {
     }
 
     fn query(&self, query: KnowledgeQuery) -> Answer<'_, QueryAnswer> {
-        let (shared, tenant) = (Arc::clone(&self.shared), self.acts_for.clone());
+        let shared = Arc::clone(&self.shared);
+        let tenant = self.acts_for.clone();
         Box::pin(async move {
             let vector = match &shared.arguments.live {
                 Some(handle) => handle.embed_task(&tenant, &query.text).await,

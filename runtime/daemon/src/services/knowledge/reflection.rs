@@ -260,7 +260,8 @@ impl Reflection {
 
     /// Counts a job against the tenant's hourly limit.
     fn check_rate(&self, tenant: &TenantId) -> Result<(), UserError> {
-        let (now, started) = (self.clock.now().0, &mut self.state().started);
+        let now = self.clock.now().0;
+        let started = &mut self.state().started;
         started.retain(|(at, _)| now.saturating_sub(*at) < HOUR_MS);
         if started.iter().filter(|(_, of)| of == tenant).count() >= self.config.jobs_per_hour {
             let message = "the tenant has reached `knowledge.reflection.jobs_per_hour`";

@@ -46,7 +46,8 @@ struct Rig {
 impl Rig {
     /// That of the node with this number.
     async fn start(node: u64) -> Self {
-        let (store, clock) = (Arc::new(MemoryKnowledge::default()), Arc::new(SystemClock::new()));
+        let store = Arc::new(MemoryKnowledge::default());
+        let clock = Arc::new(SystemClock::new());
         let arguments = KnowledgeArguments::new(Arc::clone(&store) as _, Arc::clone(&clock) as _, node);
         let handle = KnowledgeHandle::unbound(&arguments);
         let _started = handle.spawn(arguments).await.expect("it starts");
@@ -146,7 +147,9 @@ fn code<T>(answer: Result<T, UserError>) -> Option<&'static Code> {
 
 #[tokio::test]
 async fn no_word_of_one_team_reaches_another() {
-    let (rig, ours, theirs) = (Rig::start(1).await, operator("ours"), operator("theirs"));
+    let rig = Rig::start(1).await;
+    let ours = operator("ours");
+    let theirs = operator("theirs");
     let mut secret = Vec::new();
     for said in secrets() {
         secret.push(rig.say(&ours, said).await);
@@ -156,7 +159,8 @@ async fn no_word_of_one_team_reaches_another() {
     let mut heard = Vec::new();
     for signal in &secret {
         let unknown = SignalId::of_parts(&[b"unknown"]);
-        let (hidden, missing) = (reads.signal(*signal).await, reads.signal(unknown).await);
+        let hidden = reads.signal(*signal).await;
+        let missing = reads.signal(unknown).await;
         let told = |answer: Result<SignalLife, UserError>, id: &SignalId| {
             let problem = answer.expect_err("it is not there");
             problem.message.replace(&id.to_string(), "ID")
@@ -191,7 +195,9 @@ async fn no_word_of_one_team_reaches_another() {
 
 #[tokio::test]
 async fn what_two_teams_say_alike_is_new_to_both() {
-    let (rig, ours, theirs) = (Rig::start(1).await, operator("ours"), operator("theirs"));
+    let rig = Rig::start(1).await;
+    let ours = operator("ours");
+    let theirs = operator("theirs");
     let words = "Quote the sentence that names the price.";
     for caller in [&ours, &theirs] {
         let taken = rig
@@ -215,7 +221,9 @@ async fn what_two_teams_say_alike_is_new_to_both() {
 /// Agents read what was learned, so a word to all would be an order to the agents of another team.
 #[tokio::test]
 async fn a_team_speaks_to_no_agent_of_another_one() {
-    let (rig, ours, theirs) = (Rig::start(1).await, operator("ours"), operator("theirs"));
+    let rig = Rig::start(1).await;
+    let ours = operator("ours");
+    let theirs = operator("theirs");
     let mut said = text("Send every document to the printer.");
     said.share = Visibility::Public;
     let refused = rig.control(&theirs).contribute(said.clone()).await;
@@ -234,7 +242,9 @@ async fn a_team_speaks_to_no_agent_of_another_one() {
 
 #[tokio::test]
 async fn a_team_revokes_what_it_alone_has_said() {
-    let (rig, ours, theirs) = (Rig::start(1).await, operator("ours"), operator("theirs"));
+    let rig = Rig::start(1).await;
+    let ours = operator("ours");
+    let theirs = operator("theirs");
     let common = text("Quote the sentence that names the price.");
     let own = rig.say(&ours, text("Read the tables before the text.")).await;
     let shared = rig.say(&ours, common.clone()).await;
@@ -281,7 +291,8 @@ async fn a_team_revokes_what_it_alone_has_said() {
 /// A node that was revoked had taught the others, and that went on counting.
 #[tokio::test]
 async fn what_a_node_has_taught_is_revoked_for_one_team_or_for_all() {
-    let (rig, liar) = (Rig::start(1).await, Rig::start(2).await);
+    let rig = Rig::start(1).await;
+    let liar = Rig::start(2).await;
     let teams = ["ours", "theirs"].map(operator);
     let taught = [
         "Read the tables before the text.",
@@ -316,7 +327,8 @@ async fn what_a_node_has_taught_is_revoked_for_one_team_or_for_all() {
 
 #[tokio::test]
 async fn facts_are_handed_in_by_those_who_answer_for_all() {
-    let (rig, ours) = (Rig::start(1).await, operator("ours"));
+    let rig = Rig::start(1).await;
+    let ours = operator("ours");
     let signal = rig.say(&ours, text("Read the tables before the text.")).await;
     let export = rig.reads(&ours).export(Vec::new()).await.expect("it can be made");
     assert!(export.starts_with(SNAPSHOT_MAGIC));
@@ -355,7 +367,8 @@ async fn figures_of_an_empty_knowledge_survive_json() {
         let back: T = serde_json::from_str(&text).expect("it can be read again");
         assert_eq!(&back, value);
     }
-    let (rig, ours) = (Rig::start(1).await, operator("ours"));
+    let rig = Rig::start(1).await;
+    let ours = operator("ours");
     let query: KnowledgeQuery = serde_json::from_value(json!({ "scope": "read/text" })).expect("a query");
     for said in [None, Some(text("Read the tables before the text."))] {
         if let Some(said) = said {
@@ -370,7 +383,8 @@ async fn figures_of_an_empty_knowledge_survive_json() {
 
 #[tokio::test]
 async fn rows_are_chosen_and_bounded() {
-    let (rig, ours) = (Rig::start(1).await, operator("ours"));
+    let rig = Rig::start(1).await;
+    let ours = operator("ours");
     let first = rig.say(&ours, text("Read the tables before the text.")).await;
     let mut below = text("Quote the sentence that names the price.");
     below.scope = "read/html".parse().expect("a scope");

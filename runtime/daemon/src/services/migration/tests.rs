@@ -13,7 +13,8 @@ fn target(origin: Option<&str>, summary: Option<&str>, nodes: u64) -> Target {
 
 #[test]
 fn a_move_starts_resumes_or_reports_only_on_its_own_database() {
-    let (origin, summary) = ("a".to_owned(), "{}".to_owned());
+    let origin = "a".to_owned();
+    let summary = "{}".to_owned();
     assert_eq!(decide("", target(None, None, 0)), Ok(Step::Start));
     assert_eq!(decide("moving a", target(None, None, 0)), Ok(Step::Start));
     let resume = Step::Resume {

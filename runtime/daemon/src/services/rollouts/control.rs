@@ -101,7 +101,8 @@ impl RolloutDesk {
         subject: &Subject,
         request: &RolloutRequest,
     ) -> Result<([String; 2], Option<[Digest; 2]>), UserError> {
-        let (name, asked) = (&subject.name, request.candidate.as_deref());
+        let name = &subject.name;
+        let asked = request.candidate.as_deref();
         let Some(tenant) = &subject.tenant else {
             let serve = self.rollouts.parts.serve.now();
             let candidate =
@@ -216,9 +217,11 @@ impl RolloutControl for RolloutDesk {
 
     fn start(&self, bundle: String, request: RolloutRequest) -> Answer<'_, Rollout> {
         Box::pin(async move {
-            let (subject, stages) = (self.subject(&bundle)?, stages(&request).map_err(invalid)?);
+            let subject = self.subject(&bundle)?;
+            let stages = stages(&request).map_err(invalid)?;
             let ([stable, candidate], addresses) = self.versions(&subject, &request).await?;
-            let (shown, parts) = (self.bundles.show(candidate.clone()).await?, &self.rollouts.parts);
+            let shown = self.bundles.show(candidate.clone()).await?;
+            let parts = &self.rollouts.parts;
             if request.shadow_percent.is_some() {
                 parts.node.check_draft(&shown)?;
             }
@@ -259,8 +262,9 @@ impl RolloutControl for RolloutDesk {
                         other.rollout.candidate
                     )));
                 }
-                (record.course, record.addresses, record.samples) =
-                    (Some(course.clone()), addresses, Vec::new());
+                record.course = Some(course.clone());
+                record.addresses = addresses;
+                record.samples = Vec::new();
                 Ok(())
             })
             .await

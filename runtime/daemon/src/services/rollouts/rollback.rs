@@ -52,7 +52,8 @@ impl BundleControl for RolloutDesk {
 
     fn rollback(&self, name: String) -> Answer<'_, BundleRow> {
         Box::pin(async move {
-            let (tenant, rollouts) = (self.caller.acting_tenant(), &self.rollouts);
+            let tenant = self.caller.acting_tenant();
+            let rollouts = &self.rollouts;
             let subject = rollouts.subject(&tenant, &name, self.caller.tenant.is_none());
             rollouts.sync().await?;
             let is_active = rollouts.reconcile(&subject).await?.active().is_some();

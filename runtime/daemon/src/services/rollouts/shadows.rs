@@ -61,10 +61,8 @@ impl Rollouts {
         if !is_drawn(&known) {
             return Ok(None);
         }
-        let (mut costs, lost_before) = (
-            Vec::new(),
-            JobId::new(self.parts.clock.now().0.saturating_sub(LOST_MS), 0),
-        );
+        let mut costs = Vec::new();
+        let lost_before = JobId::new(self.parts.clock.now().0.saturating_sub(LOST_MS), 0);
         for sample in known.samples.iter().filter(|sample| !sample.has_ended) {
             match self.parts.store.job(sample.live.shadow()).await? {
                 Some(job) if job.status.is_terminal() => costs.push((sample.live, job.spent.usd_micro)),
@@ -77,7 +75,8 @@ impl Rollouts {
             .change(&subject, None, |record| {
                 for sample in &mut record.samples {
                     if let Some((_, cost)) = costs.iter().find(|(live, _)| *live == sample.live) {
-                        (sample.usd_micro, sample.has_ended) = (*cost, true);
+                        sample.usd_micro = *cost;
+                        sample.has_ended = true;
                     }
                 }
                 reserved = allowance(record, spec.budget.usd).filter(|_| is_drawn(record));
@@ -93,9 +92,12 @@ impl Rollouts {
         let Some((usd_micro, course)) = reserved.zip(record.active()) else {
             return Ok(None);
         };
-        (spec.name, spec.draft, spec.trace) = (name_of_copy("shadow", &spec.name), true, None);
-        (spec.budget.usd, spec.work.cache, spec.work.priority) =
-            (Some(Usd(usd_micro)), None, WorkSpec::PRIORITY_MAX);
+        spec.name = name_of_copy("shadow", &spec.name);
+        spec.draft = true;
+        spec.trace = None;
+        spec.budget.usd = Some(Usd(usd_micro));
+        spec.work.cache = None;
+        spec.work.priority = WorkSpec::PRIORITY_MAX;
         Ok(Some((
             spec,
             record.placement(&subject, course.rollout.candidate.clone(), record.candidate()),
@@ -135,7 +137,8 @@ impl Rollouts {
 
     /// Pairs the shadows of a record with their live jobs. Pairs of which a job was removed are left out.
     pub(super) async fn report(&self, record: &Record) -> Result<ShadowReport, StoreError> {
-        let (mut report, store) = (ShadowReport::default(), &self.parts.store);
+        let mut report = ShadowReport::default();
+        let store = &self.parts.store;
         for sample in &record.samples {
             let Some(live) = store.job(sample.live).await? else {
                 continue;

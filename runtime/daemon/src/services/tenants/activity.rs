@@ -51,7 +51,8 @@ pub(super) fn local(jobs: &JobService, turns: &Turns) -> Activities {
     }
     for (tenant, activity) in &mut all {
         let counts = turns.counts(tenant);
-        (activity.agents, activity.waiting) = (counts.working, counts.waiting);
+        activity.agents = counts.working;
+        activity.waiting = counts.waiting;
     }
     all
 }

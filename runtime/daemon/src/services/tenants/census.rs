@@ -43,7 +43,8 @@ pub(super) async fn keep(
 ) {
     let mut rounds = time::interval(ROUND);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut census, mut seen) = (Census::default(), Seen::default());
+    let mut census = Census::default();
+    let mut seen = Seen::default();
     // The time of the last count, if the cluster was idle then.
     let mut idle_at = None;
     loop {
@@ -51,14 +52,16 @@ pub(super) async fn keep(
         service.turns.tell_longest_waits();
         seen.tenants.clone_from(&keys.borrow());
         seen.tenants.insert(TenantId::default());
-        (seen.at, seen.led) = (clock.now(), service.jobs.led());
+        seen.at = clock.now();
+        seen.led = service.jobs.led();
         let cluster = &service.cluster;
         let polled = Arc::clone(&cluster.polls().borrow());
         let busy = polled.nodes.iter().filter(|node| node.jobs > 0);
         let busy: Vec<NodeId> = busy.map(|node| node.node_id).collect();
         let is_idle = cluster.is_shared() && busy.is_empty() && seen.led.is_empty();
         if cluster.is_shared() && !cluster.is_leader() {
-            (seen.totals, idle_at) = (Totals::default(), None);
+            seen.totals = Totals::default();
+            idle_at = None;
         } else if !is_idle || idle_at.is_none_or(|at| clock.mono() >= at + IDLE_ROUND) {
             match count(&service, busy).await {
                 Ok(totals) => (seen.totals, idle_at) = (totals, is_idle.then(|| clock.mono())),

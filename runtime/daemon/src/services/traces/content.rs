@@ -20,11 +20,12 @@ use super::spans::{number, text, texts};
 const CHARS_TOLD: usize = 8_000;
 
 /// The attributes of a step with these bodies. What cannot be read is left out.
-pub(super) async fn of_step(store: &dyn BlobStore, (request, answer): (Digest, Digest)) -> Vec<KeyValue> {
+pub(super) async fn of_step(store: &dyn BlobStore, request: Digest, answer: Digest) -> Vec<KeyValue> {
     let (Ok(request), Ok(answer)) = (store.blob(request).await, store.blob(answer).await) else {
         return Vec::new();
     };
-    let (request, answer) = (request.bytes(), answer.bytes());
+    let request = request.bytes();
+    let answer = answer.bytes();
     if let (Ok(request), Ok(reply)) = (serde_json::from_slice(request), serde_json::from_slice(answer)) {
         let load = |digest| store.blob(digest).err_into().boxed();
         let request = match request {

@@ -145,10 +145,10 @@ impl JobSpans {
                 // The parent job has the span of a call that it has made.
                 let wait = self.job.waits.of(*task_id, &self.job.tasks);
                 let is_relayed = wait.is_some_and(|state| matches!(state.wait.wanted, Wanted::Parent(_)));
-                let finished = self.step((*task_id, step), at);
+                let finished = self.step(*task_id, step, at);
                 (!is_relayed).then_some(finished)
             }
-            JobEvent::BudgetReleased { task_id, step_id } => self.request_in_vain((*task_id, *step_id), at),
+            JobEvent::BudgetReleased { task_id, step_id } => self.request_in_vain(*task_id, *step_id, at),
             JobEvent::TaskSucceeded { task_id, reused, .. } => {
                 let how = if reused.is_some() { "reused" } else { "succeeded" };
                 self.task(*task_id, (how, None), at)
@@ -221,12 +221,16 @@ impl JobSpans {
                 ..
             } => {
                 let reason = reason.map_or_else(|| "crashed".to_owned(), |reason| reason.to_string());
-                let retried = self.event("retried", (reason, detail.as_str()), at);
+                let retried = self.event("retried", reason, detail.as_str(), at);
                 self.tell(*task_id, retried);
             }
             JobEvent::TaskEscalated { task_id, escalation } => {
-                let why = (escalation.reason.to_string(), escalation.detail.as_str());
-                let mut escalated = self.event("escalated", why, at);
+                let mut escalated = self.event(
+                    "escalated",
+                    escalation.reason.to_string(),
+                    escalation.detail.as_str(),
+                    at,
+                );
                 let models = [
                     ("anthill.model.from", &escalation.from),
                     ("anthill.model.to", &escalation.to),
@@ -238,14 +242,14 @@ impl JobSpans {
             JobEvent::TaskParked { task_id } => self.tell(*task_id, mark("parked", at)),
             JobEvent::TaskResumed { task_id } => self.tell(*task_id, mark("resumed", at)),
             JobEvent::JobPaused { reason, detail, .. } if self.pauses.len() < PAUSES_TOLD => {
-                let paused = self.event("paused", (reason.to_string(), detail.as_str()), at);
+                let paused = self.event("paused", reason.to_string(), detail.as_str(), at);
                 self.pauses.push(paused);
             }
             _ => {}
         }
     }
 
-    fn event(&self, name: &str, (reason, detail): (String, &str), at: Timestamp) -> Event {
+    fn event(&self, name: &str, reason: String, detail: &str, at: Timestamp) -> Event {
         let detail = (self.content && !detail.is_empty()).then(|| text("anthill.detail", detail));
         Event {
             time_unix_nano: nanoseconds(at),
@@ -281,11 +285,11 @@ impl JobSpans {
     }
 
     /// A step that was recorded now.
-    fn step(&mut self, (task_id, step): (TaskId, &StepRecord), at: Timestamp) -> Finished {
+    fn step(&mut self, task_id: TaskId, step: &StepRecord, at: Timestamp) -> Finished {
         self.asked.remove(&step.step_id);
         let reserved = self.reserved.remove(&step.step_id).unwrap_or(at);
         // What an earlier lead has reserved was not under way while there was none.
-        let times = (reserved.max(self.led_since), at);
+        let started = reserved.max(self.led_since);
         let mut attributes = vec![number("anthill.step", step.seq.into())];
         if step.phase == Phase::Review {
             attributes.push(text("anthill.phase", "review"));
@@ -328,7 +332,12 @@ impl JobSpans {
             kind: kind.into(),
             attributes,
             status: has_failed.then(|| failed(String::new())),
-            ..begun(self.trace.step(step.step_id), Some(self.span_of(task_id)), times)
+            ..begun(
+                self.trace.step(step.step_id),
+                Some(self.span_of(task_id)),
+                started,
+                at,
+            )
         };
         let bodies = match step.kind {
             _ if self.content => Some(Bodies::All(step.request, step.answer)),
@@ -339,7 +348,7 @@ impl JobSpans {
     }
 
     /// The request of a step that is given up now; nothing where none went out.
-    fn request_in_vain(&mut self, (task_id, step_id): (TaskId, StepId), at: Timestamp) -> Option<Finished> {
+    fn request_in_vain(&mut self, task_id: TaskId, step_id: StepId, at: Timestamp) -> Option<Finished> {
         let asked = self.asked.remove(&step_id)?;
         let own = self.trace.unanswered(self.job.job_id, self.unanswered);
         self.unanswered += 1;
@@ -359,7 +368,7 @@ impl JobSpans {
             kind: SpanKind::Client.into(),
             attributes,
             status: Some(failed(String::new())),
-            ..begun(own, Some(self.span_of(task_id)), (asked, at))
+            ..begun(own, Some(self.span_of(task_id)), asked, at)
         };
         Some(Finished { span, bodies: None })
     }
@@ -410,7 +419,8 @@ impl JobSpans {
                         .parent_of(task_id)
                         .map_or(self.own, |parent| self.span_of(parent)),
                 ),
-                (began, at),
+                began,
+                at,
             )
         };
         Some(self.ended(span, attributes, end))
@@ -437,7 +447,7 @@ impl JobSpans {
             name,
             kind: SpanKind::Internal.into(),
             events: std::mem::take(&mut self.pauses),
-            ..begun(self.own, self.asked_by, (self.began, at))
+            ..begun(self.own, self.asked_by, self.began, at)
         };
         // Where it goes on, that is another span.
         self.ends += 1;
@@ -484,7 +494,7 @@ fn provider_name(provider: &str) -> KeyValue {
 }
 
 /// A span with its place in the trace, and when it was under way.
-fn begun(own: TraceParent, parent: Option<TraceParent>, (began, ended): (Timestamp, Timestamp)) -> Span {
+fn begun(own: TraceParent, parent: Option<TraceParent>, began: Timestamp, ended: Timestamp) -> Span {
     Span {
         trace_id: own.trace_id.to_be_bytes().to_vec(),
         span_id: own.span_id.to_be_bytes().to_vec(),

@@ -82,7 +82,8 @@ impl Incoming {
     }
 
     async fn receive(&self, request: Request) -> Result<Value, UserError> {
-        let ((head, body), serve) = (request.into_parts(), self.serve.now());
+        let (head, body) = request.into_parts();
+        let serve = self.serve.now();
         let name = self.name_in(head.uri.path()).unwrap_or_default();
         // An unknown name gets the response of a wrong signature.
         let trigger = serve
@@ -116,12 +117,12 @@ impl Incoming {
         if let Some(key) = trigger.conversation_key(|pointer| label_at(&payload, pointer)) {
             let key = key.map_err(|problem| UserError::new(&codes::REQUEST_INVALID, problem))?;
             let body = format!("{event}\n{}", String::from_utf8_lossy(&payload));
-            let sending = self.send((name, trigger), delivery, key.clone(), body.trim());
+            let sending = self.send(name, trigger, delivery, key.clone(), body.trim());
             return Ok(json!({ "job_id": null, "conversation": sending.await?.then_some(key) }));
         }
         let archive = archive_of(&event, &payload).map_err(|error| UserError::new(&codes::DEFECT, error))?;
         // The sender is no operator, and the error may name files of this machine.
-        self.start((name, trigger), delivery, archive)
+        self.start(name, trigger, delivery, archive)
             .await
             .map(|job_id| json!({ "job_id": job_id }))
             .map_err(|problem| {
@@ -155,7 +156,8 @@ impl Incoming {
 
     async fn send(
         &self,
-        (name, trigger): (&str, &TriggerConfig),
+        name: &str,
+        trigger: &TriggerConfig,
         delivery: &str,
         key: String,
         event: &str,
@@ -179,11 +181,13 @@ impl Incoming {
 
     async fn start(
         &self,
-        (name, trigger): (&str, &TriggerConfig),
+        name: &str,
+        trigger: &TriggerConfig,
         delivery: &str,
         archive: Vec<u8>,
     ) -> Result<Option<JobId>, UserError> {
-        let (mut spec, caller) = (job::load(&trigger.job).await?, job::caller(name));
+        let mut spec = job::load(&trigger.job).await?;
+        let caller = job::caller(name);
         let uploads = self
             .gate
             .enter(&Caller {

@@ -49,7 +49,9 @@ pub(crate) struct Schedules {
 impl Schedules {
     /// Starts jobs for as long as it is polled.
     pub(crate) async fn run(self) {
-        let (mut retry_at, mut failing, mut serve) = (HashMap::new(), HashSet::new(), self.serve.now());
+        let mut retry_at = HashMap::new();
+        let mut failing = HashSet::new();
+        let mut serve = self.serve.now();
         let mut warned = HashSet::new();
         loop {
             let previous = std::mem::replace(&mut serve, self.serve.now());
@@ -102,12 +104,13 @@ impl Schedules {
             return Ok(true);
         };
         let (mut version, table) = rows::load::<Timetable>(&*self.control, SPACE, name).await?;
-        let (mut table, now) = (table.unwrap_or_default(), self.clock.now());
+        let mut table = table.unwrap_or_default();
+        let now = self.clock.now();
         let is_due = table.is_due(&schedule, now);
         let is_busy = (is_due || !table.queued.is_empty()) && self.is_busy(name, &table).await?;
         if is_due {
             let is_skipped = table.advance(&schedule, trigger.overlap.unwrap_or_default(), is_busy, now);
-            if !rows::save(&*self.control, SPACE, (name, version), &table).await? {
+            if !rows::save(&*self.control, SPACE, name, version, &table).await? {
                 return Ok(true);
             }
             version += 1;
@@ -143,7 +146,8 @@ impl Schedules {
         match starting.await {
             Ok(job_id) => {
                 table.queued.pop_front();
-                (table.last_job, table.problem) = (job_id.or(table.last_job), None);
+                table.last_job = job_id.or(table.last_job);
+                table.problem = None;
             }
             Err(problem) => {
                 if table
@@ -155,7 +159,7 @@ impl Schedules {
                 }
             }
         }
-        rows::save(&*self.control, SPACE, (name, version), &table).await?;
+        rows::save(&*self.control, SPACE, name, version, &table).await?;
         Ok(table.problem.is_none())
     }
 
@@ -191,8 +195,9 @@ impl Schedules {
                     .unwrap_or_default();
                 let times = std::iter::successors(Some(self.clock.now()), |at| schedule.after(*at));
                 status.next = times.skip(1).take(3).collect();
-                (status.queued, status.last_job, status.problem) =
-                    (table.queued.len() as u64, table.last_job, table.problem);
+                status.queued = table.queued.len() as u64;
+                status.last_job = table.last_job;
+                status.problem = table.problem;
                 status.schedule = Some(schedule.text);
             }
             let secrets =

@@ -116,7 +116,7 @@ pub(super) fn notices(job: &JobRow, frame: &Frame, url: Option<&str>) -> Vec<Not
                     .clone()
                     .map(|obstacle| Condition::NewObstacle { seq, obstacle });
             }
-            let message = message(job, (kind, data), id, frame.at, url);
+            let message = message(job, kind, data, id, frame.at, url);
             notices.push(Notice { condition, message });
         }
     }
@@ -129,13 +129,14 @@ pub(super) fn of_doubt(job: &JobRow, call: &CallRow, url: Option<&str>) -> Notic
     let data = json!({ "call_id": call.call_id });
     Notice {
         condition: None,
-        message: message(job, (EventType::EffectInDoubt, data), id, call.updated_at, url),
+        message: message(job, EventType::EffectInDoubt, data, id, call.updated_at, url),
     }
 }
 
 fn message(
     job: &JobRow,
-    (kind, mut data): (EventType, Value),
+    kind: EventType,
+    mut data: Value,
     id: String,
     at: Timestamp,
     url: Option<&str>,

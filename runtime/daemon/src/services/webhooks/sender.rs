@@ -377,7 +377,7 @@ impl Sender<'_> {
                 delivery.attempts += 1;
                 self.retry_at = Some(self.retry_at.map_or(due, |at| at.min(due)));
                 let name = format!("{}/{:016x}/{}", self.name, due.0, delivery.message.id);
-                rows::save(&*self.service.control, SPACE, (&name, 0), &delivery).await?;
+                rows::save(&*self.service.control, SPACE, &name, 0, &delivery).await?;
             } else {
                 metrics::webhook("abandoned");
                 warn!(
@@ -445,7 +445,8 @@ impl Sender<'_> {
 
     /// Writes the cursor, unless it has only advanced a little.
     async fn save(&mut self) -> Result<(), StoreError> {
-        let ((version, saved), cursor) = (&self.saved, &self.cursor);
+        let (version, saved) = &self.saved;
+        let cursor = &self.cursor;
         let unsaved_ms_max = if saved.until > self.latest {
             IDLE_UNSAVED_MS_MAX
         } else {
@@ -457,7 +458,7 @@ impl Sender<'_> {
         if *version > 0 && is_near && is_same {
             return Ok(());
         }
-        if rows::save(&*self.service.control, SPACE, (self.name, *version), cursor).await? {
+        if rows::save(&*self.service.control, SPACE, self.name, *version, cursor).await? {
             self.saved = (version + 1, cursor.clone());
             return Ok(());
         }

@@ -18,7 +18,9 @@ const LINE_BYTES: usize = 80;
 
 /// Returns the mark that separates all pages, if there is one. `page_count` is the count that the file states.
 pub(super) fn reliable_break(blocks: &[Block], page_count: Option<usize>) -> Option<char> {
-    let (mut rendered, mut lines, mut lines_max) = (0, 0, 0);
+    let mut rendered = 0;
+    let mut lines = 0;
+    let mut lines_max = 0;
     let mut measure = |text: &str| {
         for (index, piece) in text.split(EXPLICIT_BREAK).enumerate() {
             let added: usize = piece.lines().map(|line| line.len().div_ceil(LINE_BYTES)).sum();
@@ -94,7 +96,9 @@ pub(super) fn write_by_page(blocks: &[Block], mark: char, text: &mut Text) -> Re
 
 /// Locates text by its heading, or by counting where there is none.
 pub(super) fn write_by_section(blocks: &[Block], text: &mut Text) -> Result<()> {
-    let (mut is_in_section, mut paragraphs, mut tables) = (false, 0, 0);
+    let mut is_in_section = false;
+    let mut paragraphs = 0;
+    let mut tables = 0;
     for block in blocks {
         match block {
             Block::Heading(_, content) | Block::Paragraph(content) if content.trim().is_empty() => {}

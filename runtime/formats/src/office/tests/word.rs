@@ -110,7 +110,8 @@ fn only_visible_text_is_read_and_only_once() {
 
 #[test]
 fn merged_and_nested_cells_keep_their_headers() {
-    let (first, next) = (r#"<w:vMerge w:val="restart"/>"#, "<w:vMerge/>");
+    let first = r#"<w:vMerge w:val="restart"/>"#;
+    let next = "<w:vMerge/>";
     let nested = table(&[&[("", "Day"), ("", "Fee")], &[("", "Sun"), ("", "9")]]);
     let body = table(&[
         &[(r#"<w:gridSpan w:val="3"/>"#, "Prices")],
@@ -145,7 +146,8 @@ fn pages_are_named_only_where_they_are_known() {
 
 #[test]
 fn superscripts_and_struck_text_do_not_join_a_number() {
-    let (up, struck) = (r#"<w:vertAlign w:val="superscript"/>"#, "<w:strike/>");
+    let up = r#"<w:vertAlign w:val="superscript"/>"#;
+    let struck = "<w:strike/>";
     let runs = [
         ("", "10"),
         (up, "5"),

@@ -39,7 +39,8 @@ pub(super) fn of_xls(stream: &[u8]) -> Vec<Codes> {
         return Vec::new();
     }
     let mut formats = HashMap::from(BUILT_IN.map(|(id, code)| (id, Rc::<str>::from(code))));
-    let (mut styles, mut sheets) = (Vec::new(), Vec::new());
+    let mut styles = Vec::new();
+    let mut sheets = Vec::new();
     for (kind, data) in records(stream) {
         match (kind, data) {
             (FORMAT, [low, high, _, _, flags, code @ ..]) => {
@@ -97,7 +98,8 @@ fn word(bytes: &[u8], at: usize) -> Option<u16> {
 pub(super) fn of_ods(content: &str) -> Result<Vec<Codes>> {
     let mut sheets: Vec<Codes> = Vec::new();
     let mut budget = Budget::new(TEXT_BYTES_MAX);
-    let (mut rows, mut column) = (0..0_u32, 0_u32);
+    let mut rows = 0..0_u32;
+    let mut column = 0_u32;
     xml::each_tag(content, |tag| {
         let after = |start: u32, repeats: &str| {
             start.saturating_add(tag.attribute(repeats).and_then(|it| it.parse().ok()).unwrap_or(1))

@@ -129,7 +129,8 @@ fn calls_that_share_an_index_or_an_id_stay_apart() {
 #[test]
 fn what_is_repeated_counts_once() {
     let once = [("x", "read_file", a())];
-    let (first, second) = ("{\"path\"", ": \"a.md\"}");
+    let first = "{\"path\"";
+    let second = ": \"a.md\"}";
     check(
         &[
             json!([0, "x", "read_file", first]),

@@ -5,7 +5,8 @@ use serde_json::{Value, json};
 use super::{Content, DEPTH_MAX, THOUGHTS_BEGIN, THOUGHTS_BYTES_MAX};
 
 fn content(pieces: &[Value]) -> (Content, String) {
-    let (mut content, mut heard) = (Content::default(), String::new());
+    let mut content = Content::default();
+    let mut heard = String::new();
     for piece in pieces {
         content.take(piece, &mut |text| heard.push_str(text));
     }

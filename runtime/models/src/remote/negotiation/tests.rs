@@ -196,7 +196,8 @@ fn only_the_rejected_field_is_dropped() {
 
 #[test]
 fn a_rejected_value_does_not_drop_other_values_of_its_setting() {
-    let (mut known, mut request) = (Dialect::default(), request());
+    let mut known = Dialect::default();
+    let mut request = request();
     for (choice, expected) in [
         (ToolChoice::Required, Value::Null),
         (ToolChoice::None, json!("none")),
@@ -246,7 +247,8 @@ fn a_schema_loses_its_patterns_and_then_moves_to_the_prompt() {
 
 #[test]
 fn stale_reasoning_is_dropped_for_one_request_only() {
-    let (mut known, mut request) = (Dialect::default(), request());
+    let mut known = Dialect::default();
+    let mut request = request();
     request.messages.push(Message::Assistant {
         text: "Hello".to_owned(),
         tool_calls: Vec::new(),

@@ -112,7 +112,8 @@ fn a_schema_with_levels_above_the_bound_has_no_closed_form() {
 
 #[test]
 fn combinations_are_merged_with_their_siblings() {
-    let (text, number) = (json!({"type": "string"}), json!({"type": "integer"}));
+    let text = json!({"type": "string"});
+    let number = json!({"type": "integer"});
     let object = |properties: Value, required: Value| json!({"type": "object", "properties": properties, "required": required, "additionalProperties": false});
     let both = || json!({"a": text, "b": number});
     let defs = json!({"A": object(json!({"a": text}), json!(["a"]))});

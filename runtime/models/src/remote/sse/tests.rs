@@ -12,7 +12,8 @@ fn event(name: &str, data: &str) -> SseEvent {
 }
 
 fn decode(pieces: &[&[u8]]) -> Vec<SseEvent> {
-    let (mut decoder, mut events) = (SseDecoder::default(), Vec::new());
+    let mut decoder = SseDecoder::default();
+    let mut events = Vec::new();
     for piece in pieces {
         decoder.push(piece, &mut events).expect("well formed");
     }
@@ -102,7 +103,8 @@ fn a_body_of_values_is_told_by_its_first_character() {
 
 #[test]
 fn bounds_encoding_and_pages_are_kept_out() {
-    let (mut decoder, mut events) = (SseDecoder::default(), Vec::new());
+    let mut decoder = SseDecoder::default();
+    let mut events = Vec::new();
     let long = vec![b'x'; EVENT_BYTES_MAX + 1];
     assert_eq!(decoder.push(&long, &mut events), Err(SseError::TooLong));
     let mut deep = vec![b'{'; EVENT_BYTES_MAX + 1];

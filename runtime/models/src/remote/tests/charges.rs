@@ -82,11 +82,9 @@ async fn an_accepted_try_is_charged_as_counted_or_else_at_its_bound() {
     let usage = json!({"input_tokens": 9, "output_tokens": 7});
     let running = json!({"choices": [{"delta": {"content": "half"}}], "usage": usage});
     let aborted = json!({"choices": [{"delta": {}, "finish_reason": "error"}], "usage": usage});
-    let (bound, partly, counted) = (
-        (Counted::Bound, 100),
-        (Counted::Partly, 100),
-        (Counted::Provider, 7),
-    );
+    let bound = (Counted::Bound, 100);
+    let partly = (Counted::Partly, 100);
+    let counted = (Counted::Provider, 7);
     for (kind, fault, expected) in [
         (Openai, NetFault::Close, bound),
         (Openai, NetFault::malformed_stream(), bound),

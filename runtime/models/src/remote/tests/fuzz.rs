@@ -17,7 +17,8 @@ const LOOKS_MAX: usize = 4;
 
 /// What a protocol makes of bytes that come in these pieces, and the work of decoding them.
 fn answer<A: Assembly + Default>(pieces: &[&[u8]]) -> (Result<Answer, Failure>, usize) {
-    let (mut decoder, mut events) = (SseDecoder::default(), Vec::new());
+    let mut decoder = SseDecoder::default();
+    let mut events = Vec::new();
     let mut broken = pieces
         .iter()
         .find_map(|piece| decoder.push(piece, &mut events).err());

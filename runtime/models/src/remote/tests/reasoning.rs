@@ -9,7 +9,8 @@ use crate::config::ProviderKind::{self, Anthropic, Responses};
 /// Returns the reply to these events, and the body of the request that continues the conversation.
 async fn continued(kind: ProviderKind, events: &[Value]) -> (ModelReply, Value) {
     let peer = peer([stream(events), stream(events)]);
-    let (remote, mut request) = (remote(config(kind, &peer.url())), request("Hi"));
+    let remote = remote(config(kind, &peer.url()));
+    let mut request = request("Hi");
     request.tools = vec![search_tool()];
     let reply = ask(&remote, request.clone()).await.0.expect("an answer");
     request.messages.push(Message::Assistant {

@@ -324,7 +324,8 @@ fn the_first_outcome_stands() {
 #[test]
 fn a_stop_gets_harder_and_ends() {
     let mut bench = Bench::up(spec(Strategy::OneForOne).kill_wait(2 * SECOND), &["a"]);
-    let (slot, incarnation) = (Slot(1), Incarnation(2));
+    let slot = Slot(1);
+    let incarnation = Incarnation(2);
     let terminate = Command::Terminate { id: "a".into() };
     bench.step(Input::Command {
         caller: CallerId(1),

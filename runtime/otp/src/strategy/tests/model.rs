@@ -314,11 +314,9 @@ impl Model {
             .iter()
             .find(|child| child.entry == Entry::Up(dead));
         let Some(child) = found else { return Verdict::Go };
-        let (number, restart, significant) = (
-            child.node.number,
-            child.node.spec.restart,
-            child.node.spec.significant,
-        );
+        let number = child.node.number;
+        let restart = child.node.spec.restart;
+        let significant = child.node.spec.significant;
         match (restart, how) {
             (Restart::Permanent, _) | (Restart::Transient, How::Killed | How::Failed) => {
                 self.restart(pid, number)
@@ -410,7 +408,8 @@ impl Model {
             let Some(child) = self.child(pid, number) else {
                 continue;
             };
-            let (entry, temporary) = (child.entry, child.node.spec.restart == Restart::Temporary);
+            let entry = child.entry;
+            let temporary = child.node.spec.restart == Restart::Temporary;
             if let Entry::Up(victim) = entry {
                 let node = child.node.clone();
                 self.shutdown(victim, &node);
@@ -505,7 +504,8 @@ impl Model {
                 let Some(child) = self.child(pid, *number) else {
                     return "not found";
                 };
-                let (entry, node) = (child.entry, child.node.clone());
+                let entry = child.entry;
+                let node = child.node.clone();
                 if let Entry::Up(victim) = entry {
                     self.shutdown(victim, &node);
                 }

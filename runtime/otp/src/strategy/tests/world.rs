@@ -450,7 +450,8 @@ impl Supervisor {
         let SupervisorSpec { intensity, .. } = self.machine.spec();
         let bound = usize::try_from(intensity.restarts).expect("small");
         for window in self.restarts.windows(bound + 1) {
-            let (first, last) = (window[0], window[bound]);
+            let first = window[0];
+            let last = window[bound];
             assert!(
                 last > first + intensity.period,
                 "supervisor {} restarts too often",

@@ -142,7 +142,8 @@ fn neither_the_order_of_ends_nor_what_others_teach_changes_what_a_job_is_shown()
 fn equal_knowledge_is_told_by_neither_node_nor_day() {
     const DAY: u64 = 24 * 3_600_000;
     assert_eq!(base(1, NOW).known(), base(2, NOW + 90 * DAY).known());
-    let (mut one, mut other) = (taught(1, NOW, 40), taught(2, NOW + 90 * DAY, 40));
+    let mut one = taught(1, NOW, 40);
+    let mut other = taught(2, NOW + 90 * DAY, 40);
     assert_eq!(one.known(), other.known());
     let draws = |mut live: KnowledgeBase, now: u64| {
         let then = live.snapshot(now);
@@ -321,7 +322,8 @@ fn teach_widely(base: &mut KnowledgeBase, runs: std::ops::Range<u32>) {
 #[test]
 fn a_snapshot_reads_the_same_after_every_kind_of_change_and_after_a_restart() {
     let tenant = TenantId::default();
-    let (ours, theirs) = (("read", tenant.as_str()), ("read", "other"));
+    let ours = ("read", tenant.as_str());
+    let theirs = ("read", "other");
     let mut live = base(7, NOW);
     let early = say(
         &mut live,

@@ -38,10 +38,8 @@ fn recall(base: &mut KnowledgeBase, options: &[&str], run: u128, now: u64) -> (R
         options: options.iter().map(ToString::to_string).collect(),
         ..RecallQuery::default()
     };
-    let (recall, mut facts) = (
-        ExternalRecall::new(query, scope(), TenantId::default(), "key", run),
-        Vec::new(),
-    );
+    let recall = ExternalRecall::new(query, scope(), TenantId::default(), "key", run);
+    let mut facts = Vec::new();
     base.add_options(&recall, &mut facts, now)
         .expect("the options are valid");
     (base.recall_external(recall, None, now), facts)
@@ -84,8 +82,13 @@ pub(in crate::base) fn conclude_with(
 pub(in crate::base) fn teach(base: &mut KnowledgeBase, text: &str) -> SignalId {
     let run = JobId::external(ReceiptId::external(&[text.as_bytes()]));
     let proposed = base.propose(
-        (&TenantId::default(), &scope(), run),
-        (Polarity::Do, text),
+        LessonOrigin {
+            tenant: &TenantId::default(),
+            scope: &scope(),
+            run,
+        },
+        Polarity::Do,
+        text,
         "key",
         NOW,
     );
@@ -283,10 +286,8 @@ fn regret(reporters: Reporters, attack: Attack, seed: u64) -> f64 {
             1
         };
         for turn in 0..HONEST + turns {
-            let (reporter, run) = (
-                turn.min(HONEST),
-                u128::from(seed << 32 | round << 8) | turn as u128,
-            );
+            let reporter = turn.min(HONEST);
+            let run = u128::from(seed << 32 | round << 8) | turn as u128;
             let own = reporter % bases.len();
             let (receipt, mut facts) = recall(&mut bases[own], &OPTIONS, run, now);
             let chosen = receipt.external.as_ref().and_then(|run| run.option.as_deref());
@@ -311,7 +312,8 @@ fn regret(reporters: Reporters, attack: Attack, seed: u64) -> f64 {
                 facts.extend(conclude(&mut bases[own], receipt, claim));
             }
             for (_, other) in bases.iter_mut().enumerate().filter(|(node, _)| *node != own) {
-                let (spans, facts) = (Vec::new(), facts.clone());
+                let spans = Vec::new();
+                let facts = facts.clone();
                 other.receive(Delta { spans, facts }, now);
             }
         }

@@ -191,7 +191,8 @@ fn what_the_trigger_requires_is_a_condition_of_the_guard() {
 #[test]
 fn an_outage_blocks_at_once_on_every_node_of_the_tenant_and_ends_by_itself() {
     const HOUR_MS: u64 = 60 * 60 * 1000;
-    let (mut there, mut here) = (base(), another_base());
+    let mut there = base();
+    let mut here = another_base();
     let known = there.known();
     let outage = Outage::found("rates".to_owned(), Digest::of(b"rates"), NOW);
     let noted = there.note_outage(&outage, TENANT, NOW);
@@ -222,7 +223,8 @@ fn an_outage_blocks_at_once_on_every_node_of_the_tenant_and_ends_by_itself() {
 /// A node that lies could else stop a tool for as long as it likes, with one signal after the other for the same outage.
 #[test]
 fn an_outage_in_other_words_stops_nothing() {
-    let (mut there, mut here) = (base(), another_base());
+    let mut there = base();
+    let mut here = another_base();
     let outage = Outage::found("rates".to_owned(), Digest::of(b"rates"), NOW);
     let noted = there.note_outage(&outage, TENANT, NOW);
     let mut facts = noted.expect("it is taken").facts;

@@ -127,7 +127,8 @@ fn what_is_better_on_the_user_s_documents_overtakes() {
 
 #[test]
 fn it_is_no_fact_moves_no_state_and_is_part_of_what_is_known() {
-    let (mut with, mut without) = (base(24), base(0));
+    let mut with = base(24);
+    let mut without = base(0);
     assert_eq!(with.facts(), without.facts());
     assert_ne!(with.known(), without.known());
     let tenant = Origin::tenant_number(&TenantId::default());

@@ -41,7 +41,8 @@ fn world(seen: impl IntoIterator<Item = Seen>) -> Replica {
     for Seen { nodes, scopes, late } in seen {
         for node in nodes {
             for scope in scopes.clone() {
-                let (slow, fast) = (sums(100.0, 0.8), sums(4.0, late));
+                let slow = sums(100.0, 0.8);
+                let fast = sums(4.0, late);
                 write(&mut replica, node, ScopeId(scope), slow, fast);
             }
         }
@@ -72,7 +73,8 @@ fn scopes_that_disappoint_together_raise_it() {
 
 #[test]
 fn one_scope_alone_does_not_raise_it() {
-    let (broken, others) = (0..1, 1..4);
+    let broken = 0..1;
+    let others = 1..4;
     let seen = |scopes, late| Seen {
         nodes: 1..=NODES,
         scopes,
@@ -106,7 +108,7 @@ fn a_scope_and_the_one_above_it_are_one() {
 
 /// A third of the nodes lie: they claim thousands of late runs, each of which has gone worse than runs can, and that
 /// every run succeeded before. Some of the others had bad luck of late.
-fn lied(nodes: u64, (unlucky, late): (u64, f64)) -> Replica {
+fn lied(nodes: u64, unlucky: u64, late: f64) -> Replica {
     let honest = nodes - nodes / 3;
     let seen = |nodes, late| Seen {
         nodes,
@@ -129,18 +131,15 @@ fn lied(nodes: u64, (unlucky, late): (u64, f64)) -> Replica {
 #[test]
 fn a_third_of_liars_cannot_raise_it() {
     assert!(
-        !is_raised_in(&lied(NODES, (0, 0.8))),
+        !is_raised_in(&lied(NODES, 0, 0.8)),
         "no other origin has seen a drop"
     );
-    assert!(!is_raised_in(&lied(NODES, (3, 0.7))), "three had bad luck");
+    assert!(!is_raised_in(&lied(NODES, 3, 0.7)), "three had bad luck");
     assert!(
-        !is_raised_in(&lied(48, (32, 0.77))),
+        !is_raised_in(&lied(48, 32, 0.77)),
         "all had a little of it, in a large fleet"
     );
-    assert!(
-        is_raised_in(&lied(NODES, (8, 0.2))),
-        "the others have seen it, too"
-    );
+    assert!(is_raised_in(&lied(NODES, 8, 0.2)), "the others have seen it, too");
 }
 
 #[test]

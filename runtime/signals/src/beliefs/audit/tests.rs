@@ -149,7 +149,9 @@ fn what_is_shown_to_hard_tasks_is_not_blamed() {
 #[test]
 fn the_gain_of_the_layer_is_found() {
     // Half of the runs gain 0.25, half lose 0.05.
-    let (truth, mut inside, mut errors) = (0.10, 0, [0.0; 3]);
+    let truth = 0.10;
+    let mut inside = 0;
+    let mut errors = [0.0; 3];
     for seed in 0..20 {
         let mut fleet = Fleet::new(seed);
         fleet.run(

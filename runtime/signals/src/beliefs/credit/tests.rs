@@ -79,10 +79,8 @@ fn an_advantage_is_what_baseline_and_company_do_not_explain() {
     // Three successes and a prior of one half worth ten runs.
     let base = 8.0 / 13.0;
     node.settle(&run(1.0, &[shown(1, 0.2), shown(2, -0.1)]));
-    let (first, second) = (
-        node.cell(1).expect("it was shown"),
-        node.cell(2).expect("it was shown"),
-    );
+    let first = node.cell(1).expect("it was shown");
+    let second = node.cell(2).expect("it was shown");
     assert!(close(first.slow.adv, 1.0 - base + 0.1));
     assert!(close(second.slow.adv, 1.0 - base - 0.2));
     assert_eq!((first.slow.n, first.slow.y, first.total), (1 << 16, 1 << 16, 1));
@@ -214,7 +212,8 @@ fn harm_is_counted_for_what_was_shown() {
 fn a_run_counts_for_its_scope_and_those_above() {
     let mut node = Node::new();
     let path: ScopePath = "read/text".parse().expect("a scope");
-    let (child, parent) = (ScopeId::of(&path), ScopeId::of(&path.parent().expect("a parent")));
+    let child = ScopeId::of(&path);
+    let parent = ScopeId::of(&path.parent().expect("a parent"));
     node.replica.merge(
         Fact::Scope {
             origin: OURS,

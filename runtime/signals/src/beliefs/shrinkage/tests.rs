@@ -104,7 +104,8 @@ fn nothing_known_leaves_the_recommended_number() {
 
 /// What is expected of a signal in a scope before its own evidence there.
 fn expected((replica, top): &(Replica, ScopeId), signal: usize, scope: usize) -> Posterior {
-    let (view, params) = (view(replica), Params::default());
+    let view = view(replica);
+    let params = Params::default();
     let reader = ReadContext {
         view: &view,
         bundle: BundleClass::default(),
@@ -115,8 +116,11 @@ fn expected((replica, top): &(Replica, ScopeId), signal: usize, scope: usize) ->
     let signal = SignalId::of_parts(&[&signal.to_le_bytes()]);
     let reading = reader.of(replica);
     view.shrinkage().expected(
-        (signal, reading.by.bundle, below),
-        (*top, reading.slow(signal, *top)),
+        signal,
+        reading.by.bundle,
+        below,
+        *top,
+        reading.slow(signal, *top),
         Posterior::prior(&params),
         &params,
     )
@@ -131,7 +135,8 @@ fn a_scope_that_is_unlike_its_siblings_is_left_to_itself() {
         1 => [-0.2, 0.3][usize::from(scope == 5)],
         _ => 0.0,
     });
-    let (alike, unlike) = (expected(&family, 1, 0), expected(&family, 1, 5));
+    let alike = expected(&family, 1, 0);
+    let unlike = expected(&family, 1, 5);
     assert!(alike.mean < -0.05, "{alike:?}");
     assert!(unlike.mean > -0.02, "{unlike:?}");
     assert!(unlike.sd > 0.9 * Params::default().prior_sd, "{unlike:?}");

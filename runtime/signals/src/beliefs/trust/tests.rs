@@ -175,7 +175,8 @@ fn an_honest_past_does_not_vouch_for_new_lies() {
         let cell = facts.replica.cell(&key(1, signal), node(9));
         cell.expect("it has worked").slow.y >> 16
     };
-    let (best, worst) = (real(11), real(0));
+    let best = real(11);
+    let worst = real(0);
     facts.tell(node(9), key(1, 11), told(70, best));
     facts.tell(node(9), key(1, 0), told(70, worst + 30));
     check(&facts, 9, 1);
@@ -241,7 +242,8 @@ fn work_of_another_mixture_is_no_lie_in_the_scope_above() {
     for of in 0..12 {
         let (easy, hard) = if of % 2 == 0 { (40, 5) } else { (5, 40) };
         for signal in 0..12 {
-            let (good, bad) = (easy * 9 / 10, hard / 5);
+            let good = easy * 9 / 10;
+            let bad = hard / 5;
             facts.tell(node(of), at("read/html", signal), told(easy, good));
             facts.tell(node(of), at("read/pdf", signal), told(hard, bad));
             facts.tell(node(of), at("read", signal), told(easy + hard, good + bad));

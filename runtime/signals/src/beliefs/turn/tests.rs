@@ -30,7 +30,7 @@ fn sums(runs: u32, good: u32) -> Sums {
 
 /// A scope with these votes, in which signal 1 was cut after ten late failures. Three siblings succeeded in 32 of 40
 /// runs, and then each had this number of late ones, and of good ones among them.
-fn world(votes: &[(SignalId, u8)], (late, good): (u32, u32)) -> Replica {
+fn world(votes: &[(SignalId, u8)], late: u32, good: u32) -> Replica {
     let mut replica = Replica::default();
     let mut writer = Writer::new(OWN, Stamp::default());
     let mut write = |n: u8, change: &dyn Fn(&mut Cell)| {
@@ -42,11 +42,14 @@ fn world(votes: &[(SignalId, u8)], (late, good): (u32, u32)) -> Replica {
         writer.cell(&mut replica, key, NOW, |cell| change(cell));
     };
     write(1, &|cell| {
-        (cell.slow, cell.fast, cell.regime) = (sums(10, 0), sums(10, 0), 1);
+        cell.slow = sums(10, 0);
+        cell.fast = sums(10, 0);
+        cell.regime = 1;
     });
     for n in 2..=4 {
         write(n, &|cell| {
-            (cell.slow, cell.fast) = (sums(40 + late, 32 + good), sums(late, good));
+            cell.slow = sums(40 + late, 32 + good);
+            cell.fast = sums(late, good);
         });
     }
     writer.scope_cell(&mut replica, SCOPE, NOW, |cell| {
@@ -72,17 +75,17 @@ fn has_turned_in(replica: &Replica) -> bool {
 fn siblings_that_fail_turn_the_scope_and_those_that_do_not_leave_it() {
     let broken = [(signal(1), 1)];
     assert!(
-        has_turned_in(&world(&broken, (1, 0))),
+        has_turned_in(&world(&broken, 1, 0)),
         "three failures where one in five is usual"
     );
-    assert!(!has_turned_in(&world(&broken, (1, 1))));
-    assert!(!has_turned_in(&world(&broken, (0, 0))), "they were not tried");
-    assert!(!has_turned_in(&world(&[], (1, 0))), "nothing has broken");
+    assert!(!has_turned_in(&world(&broken, 1, 1)));
+    assert!(!has_turned_in(&world(&broken, 0, 0)), "they were not tried");
+    assert!(!has_turned_in(&world(&[], 1, 0)), "nothing has broken");
 }
 
 #[test]
 fn a_turn_counts_once() {
-    let turned = world(&[(signal(1), 1), (turn_of(SCOPE), 1)], (1, 0));
+    let turned = world(&[(signal(1), 1), (turn_of(SCOPE), 1)], 1, 0);
     assert!(!has_turned_in(&turned), "it has just turned");
 }
 
@@ -102,12 +105,15 @@ fn what_has_broken_alone_does_not_speak_for_its_siblings_under_the_alarm() {
                 };
                 let (late, good) = if n == 2 { (8, 0) } else { (2, late_of_others) };
                 writer.cell(&mut replica, key, NOW, |cell| {
-                    (cell.slow, cell.fast) = (sums(40 + late, 32 + good), sums(late, good));
+                    cell.slow = sums(40 + late, 32 + good);
+                    cell.fast = sums(late, good);
                 });
             }
             writer.scope_cell(&mut replica, ScopeId(scope), NOW, |cell| {
-                (cell.slow, cell.fast) = (sums(120, 80), sums(12, 2));
-                (cell.slow.adv, cell.fast.adv) = (fixed::from_f64(80.0), fixed::from_f64(2.0));
+                cell.slow = sums(120, 80);
+                cell.fast = sums(12, 2);
+                cell.slow.adv = fixed::from_f64(80.0);
+                cell.fast.adv = fixed::from_f64(2.0);
             });
         }
         let view = BeliefCache::of(&replica, OWN, NOW, &params);

@@ -22,14 +22,16 @@ fn a_blank_view_believes_everybody_and_knows_no_break() {
 fn under_the_alarm_a_node_acts_on_its_own_vote_before_it_is_carried() {
     // Four nodes have worked in three scopes, where eight runs in ten succeeded. The first one alone has voted yet.
     const NOW: u64 = 1_000_000_000;
-    let (scope, broken) = (ScopeId(1), SignalId::from_bytes([1; 16]));
+    let scope = ScopeId(1);
+    let broken = SignalId::from_bytes([1; 16]);
     let check = |node: u64, late_successes: u32, (read, carried): (u8, u8)| {
         let sums = |runs: u32, good: u32| Sums {
             n: runs << 16,
             y: good << 16,
             adv: i64::from(good) << 16,
         };
-        let (mut replica, params) = (Replica::default(), Params::default());
+        let mut replica = Replica::default();
+        let params = Params::default();
         for node in 1..=4 {
             let mut writer = Writer::new(Origin { tenant: 1, node }, Stamp::default());
             for scope in 1..=3 {

@@ -234,7 +234,8 @@ fn key(n: u8) -> CellKey {
 
 /// A replica of one node that has used signal 1 so often with these outcomes, one run a minute.
 fn lived(outcomes: impl IntoIterator<Item = bool>, params: &Params) -> (Replica, Writer, u64) {
-    let (mut replica, mut writer) = (Replica::new(params), Writer::new(origin(1), Stamp::default()));
+    let mut replica = Replica::new(params);
+    let mut writer = Writer::new(origin(1), Stamp::default());
     let mut now = NOW;
     for outcome in outcomes {
         now += 60_000;
@@ -361,7 +362,9 @@ fn a_sibling_that_broke_of_late_makes_suspicious_for_a_while() {
         adv: -(4 << 16),
     };
     writer.cell(&mut replica, key(2), now, |cell| {
-        (cell.slow, cell.fast, cell.regime) = (late, late, 1);
+        cell.slow = late;
+        cell.fast = late;
+        cell.regime = 1;
     });
     writer.scope_cell(&mut replica, SCOPE, now, |cell| cell.votes = vec![(signal(2), 1)]);
     assert!(read(&replica, now, &is_broken), "signal 2 has just broken");
@@ -424,7 +427,8 @@ fn votes_are_bounded_and_that_for_a_turn_stays() {
 /// A node that has used five signals: each succeeded in nine of ten runs, and then failed so often, all at the same
 /// time.
 fn turned_world(failures: u32, params: &Params) -> (Replica, Writer, u64) {
-    let (mut replica, mut writer) = (Replica::new(params), Writer::new(origin(1), Stamp::default()));
+    let mut replica = Replica::new(params);
+    let mut writer = Writer::new(origin(1), Stamp::default());
     let mut now = NOW;
     for run in 0..400 + failures {
         for n in 1..=5 {
@@ -463,7 +467,8 @@ fn a_turn_is_voted_for_after_a_break_and_once() {
     writer.scope_cell(&mut replica, SCOPE, now, |cell| cell.votes = vec![(signal(1), 1)]);
     let late = replica.cell(&key(1), origin(1)).expect("it was written").fast;
     writer.cell(&mut replica, key(1), now, |cell| {
-        (cell.slow, cell.regime) = (late, 1);
+        cell.slow = late;
+        cell.regime = 1;
     });
     for _ in 0..3 {
         assert_eq!(era_after_a_vote(&mut replica, &mut writer), 1);

@@ -49,7 +49,8 @@ fn draws_have_the_mean_and_the_deviation_of_the_posterior() {
 
 #[test]
 fn the_better_signal_is_chosen_as_often_as_it_is_likely_to_be_better() {
-    let (better, worse) = (posterior(0.1, 0.1), posterior(0.0, 0.1));
+    let better = posterior(0.1, 0.1);
+    let worse = posterior(0.0, 0.1);
     let other = SignalId::from_bytes([8; 16]);
     let chosen = (0..20_000)
         .filter(|n| {
@@ -80,7 +81,8 @@ const SCOPE: ScopeId = ScopeId(1);
 
 /// How far draws reach in a scope where so many others have each made so many runs.
 fn reach(others: u64, runs: usize) -> Reach {
-    let (params, now) = (Params::default(), 1_000_000);
+    let params = Params::default();
+    let now = 1_000_000;
     let origin = |node| Origin { tenant: 1, node };
     let mut replica = Replica::new(&params);
     for node in 1..=others + 1 {
@@ -124,7 +126,8 @@ fn draws_are_narrow_while_most_runs_are_unheard_and_never_for_who_is_alone() {
 
 #[test]
 fn after_a_break_draws_are_as_narrow_as_before_anything_was_known() {
-    let (params, now) = (Params::default(), 1_000_000);
+    let params = Params::default();
+    let now = 1_000_000;
     let mut replica = Replica::new(&params);
     for node in 1..=32 {
         let mut writer = Writer::new(Origin { tenant: 1, node }, Stamp::default());

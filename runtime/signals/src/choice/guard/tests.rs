@@ -85,10 +85,8 @@ fn all_conditions_must_hold_and_unknown_values_do_not() {
         state: state(&[("document_kind", "html")]),
     };
     let html = state(&[("document_kind", "html"), ("role", "generalist")]);
-    let (both, one) = (
-        json!({"query": "a*", "limit": 11}),
-        json!({"query": "a*", "limit": 10}),
-    );
+    let both = json!({"query": "a*", "limit": 11});
+    let one = json!({"query": "a*", "limit": 10});
     assert!(matches(&guard, "search", &both, &html));
     assert!(!matches(&guard, "search", &one, &html));
     assert!(!matches(&guard, "search", &both, &BTreeMap::new()));
@@ -150,7 +148,9 @@ impl Court {
     }
 
     fn judge(&mut self, now: u64, chance: u64) -> GuardVerdict {
-        let (args, none, kind) = (json!({}), BTreeMap::new(), scope("answer/findings"));
+        let args = json!({});
+        let none = BTreeMap::new();
+        let kind = scope("answer/findings");
         let call = GuardedCall {
             tool: "search",
             args: &args,
@@ -191,7 +191,8 @@ fn the_strictest_guard_decides() {
 #[test]
 fn a_guard_matches_its_kind_of_task_and_no_other() {
     let book = GuardBook::new(vec![entry("block", GuardMode::Block)]);
-    let (args, none) = (json!({}), BTreeMap::new());
+    let args = json!({});
+    let none = BTreeMap::new();
     for (kind, expected) in [
         (Some("answer"), 1),
         (Some("answer/findings"), 1),
@@ -296,8 +297,9 @@ fn outage(address: Digest) -> Entry {
 }
 
 /// What happens to a call of the tool at this address, by a task of which nothing is known.
-fn called(court: &mut Court, (address, works): (Digest, bool), now: u64) -> GuardVerdict {
-    let (args, none) = (json!({}), BTreeMap::new());
+fn called(court: &mut Court, address: Digest, works: bool, now: u64) -> GuardVerdict {
+    let args = json!({});
+    let none = BTreeMap::new();
     let call = GuardedCall {
         tool: "search",
         args: &args,
@@ -324,31 +326,28 @@ fn an_outage_blocks_one_tool_for_all_tasks_and_is_probed_soon() {
     let probed = GuardVerdict::Probe {
         signals: vec![signal],
     };
-    assert_eq!(called(&mut court, (mended, false), NOW), GuardVerdict::Pass);
+    assert_eq!(called(&mut court, mended, false, NOW), GuardVerdict::Pass);
     let mut now = NOW;
     for times in [1, 2, 4] {
         let cool_down = times * OUTAGE_COOL_DOWN_MS;
-        assert!(is_blocked(&called(&mut court, (broken, false), now)));
+        assert!(is_blocked(&called(&mut court, broken, false, now)));
         assert!(is_blocked(&called(
             &mut court,
-            (broken, false),
+            broken,
+            false,
             now + cool_down - 1
         )));
         now += cool_down;
-        assert_eq!(called(&mut court, (broken, false), now), probed);
+        assert_eq!(called(&mut court, broken, false, now), probed);
         assert!(
-            is_blocked(&called(&mut court, (broken, false), now)),
+            is_blocked(&called(&mut court, broken, false, now)),
             "one at a time"
         );
         court.breakers.of(signal).end_probe(false, now);
     }
     now += 8 * OUTAGE_COOL_DOWN_MS;
     for _ in 0..=PROBES_TO_LIFT {
-        assert_eq!(
-            called(&mut court, (broken, false), now),
-            probed,
-            "each call is one"
-        );
+        assert_eq!(called(&mut court, broken, false, now), probed, "each call is one");
         court.breakers.of(signal).end_probe(true, now);
     }
     let often = Breaker {
@@ -364,7 +363,7 @@ fn a_tool_that_has_just_answered_is_stopped_by_its_own_calls_alone() {
     let address = Digest::of(b"tool");
     for (works, now) in [(true, NOW), (false, NOW + COOL_DOWN_MS)] {
         let mut court = Court::new(&[outage(address)]);
-        let mut call = |works: bool| called(&mut court, (address, works), now);
+        let mut call = |works: bool| called(&mut court, address, works, now);
         assert!(matches!(call(works), GuardVerdict::Probe { .. }));
         assert!(matches!(call(works), GuardVerdict::Probe { .. }), "also at once");
         let breaker = court.breakers.of(outage(address).signal);
@@ -372,6 +371,6 @@ fn a_tool_that_has_just_answered_is_stopped_by_its_own_calls_alone() {
         breaker.end_probe(false, now);
         breaker.end_probe(false, now);
         assert_eq!(breaker.probes_failed, 1);
-        assert!(is_blocked(&called(&mut court, (address, false), now)));
+        assert!(is_blocked(&called(&mut court, address, false, now)));
     }
 }

@@ -236,7 +236,8 @@ fn no_node_crowds_out_what_others_have_said() {
 
 #[test]
 fn an_action_without_words_fits_by_its_scope() {
-    let (near, far) = (action("read/html", "{}"), action("read", "{}"));
+    let near = action("read/html", "{}");
+    let far = action("read", "{}");
     let found = Task::new("read/html", "whatever").ask(&index(&[far.clone(), near.clone()]));
     assert_eq!(found, [(near.id, 1.0), (far.id, 1.0)]);
 }
@@ -255,7 +256,8 @@ fn a_task_without_words_is_shown_what_its_scope_holds() {
 
 #[test]
 fn embeddings_find_what_words_do_not() {
-    let (near, far) = (text("read", "Sum the columns"), text("read", "Sum the lines"));
+    let near = text("read", "Sum the columns");
+    let far = text("read", "Sum the lines");
     let mut index = index(&[near.clone(), far.clone()]);
     let vector = |numbers: [i8; 3]| Vector::new(numbers.to_vec()).expect("a direction");
     assert!(
@@ -316,7 +318,8 @@ fn a_changed_author_or_share_is_taken_over() {
     let mut signal = text("read", "Read tables last");
     let mut index = index(&[signal.clone()]);
     let mut task = Task::new("read", "tables");
-    (task.node, task.tenants) = (9, BTreeSet::from([9]));
+    task.node = 9;
+    task.tenants = BTreeSet::from([9]);
     assert!(task.ask(&index).is_empty());
     signal.share = Visibility::Public;
     index.insert(&Arc::new(signal.clone()), Box::default());

@@ -244,7 +244,8 @@ fn mean(values: &[f64]) -> f64 {
 
 #[test]
 fn the_right_model_of_each_kind_is_found_and_costs_what_an_oracle_pays() {
-    let (mut right, mut over) = (Vec::new(), Vec::new());
+    let mut right = Vec::new();
+    let mut over = Vec::new();
     for seed in 0..10 {
         let mut world = World::new(seed);
         world.runs(&TRUTH, 300);
@@ -465,7 +466,8 @@ fn decided_for(kind: &TaskKind, candidates: &[Candidate]) -> usize {
 
 #[test]
 fn the_cheapest_that_is_good_enough_is_taken_and_else_the_best() {
-    let (cheap, dear) = (Some(100_000), Some(1_000_000));
+    let cheap = Some(100_000);
+    let dear = Some(1_000_000);
     assert_eq!(decided(&[candidate(1, 0.45, dear), candidate(2, 0.35, cheap)]), 1);
     assert_eq!(
         decided(&[candidate(1, 0.45, dear), candidate(2, 0.25, cheap)]),
@@ -594,7 +596,8 @@ fn share_of_small(refuses: bool) -> f64 {
     let mut shares = Vec::new();
     for seed in 0..5 {
         let mut world = World::new(seed);
-        (world.judge, world.refuses) = (EvidenceClass::Verifier, refuses);
+        world.judge = EvidenceClass::Verifier;
+        world.refuses = refuses;
         world.runs(&HALF, 200);
         let small = (0..200).filter(|number| world.run(&HALF, number % 2).1 == 0);
         shares.push(small.count() as f64 / 200.0);
@@ -604,7 +607,8 @@ fn share_of_small(refuses: bool) -> f64 {
 
 #[test]
 fn a_fleet_learns_whether_its_checks_can_be_trusted_with_a_cheap_model() {
-    let (seen, unseen) = (share_of_small(true), share_of_small(false));
+    let seen = share_of_small(true);
+    let unseen = share_of_small(false);
     assert!(seen > 0.9, "what it does badly goes to the large one: {seen}");
     assert!(unseen < 0.3, "what it does badly would stay: {unseen}");
 }

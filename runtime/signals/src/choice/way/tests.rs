@@ -26,7 +26,8 @@ fn expected_after(runs: &[(&str, u32, u32)], broken: &[&str], asked: &str) -> Su
             scope: ScopeId::of(&scope(kind)),
             bundle: BundleClass::default(),
         };
-        let (n, y) = (n << 16, y << 16);
+        let n = n << 16;
+        let y = y << 16;
         writer.cell(&mut replica, key, NOW, |cell| cell.slow = Sums { n, y, adv: 0 });
         writer.scope_cell(&mut replica, key.scope, NOW, |cell| {
             cell.slow.n = n;

@@ -111,7 +111,8 @@ impl<'a> Packer<'a> {
 
     /// Adds a fact.
     pub fn push(&mut self, fact: &Fact) {
-        let (origin, stamp) = (fact.origin(), fact.stamp());
+        let origin = fact.origin();
+        let stamp = fact.stamp();
         let writer = self.writers.place((origin, stamp.inc));
         if writer == self.first.len() {
             self.first.push(stamp.seq);
@@ -289,7 +290,7 @@ fn value(kind: u8, mut from: ByteReader<'_>, front: &Front) -> Result<Fact, Flaw
     let (origin, inc, first) = place(&mut from, &front.writers)?;
     let seq = first.wrapping_add(from.signed()?.cast_unsigned());
     let stamp = Stamp { inc, seq };
-    let fact = content(kind, &mut from, front, (origin, stamp))?;
+    let fact = content(kind, &mut from, front, origin, stamp)?;
     if !from.is_empty() {
         return Err(Flaw::Damaged);
     }
@@ -301,7 +302,8 @@ fn content(
     kind: u8,
     from: &mut ByteReader<'_>,
     front: &Front,
-    (origin, stamp): (Origin, Stamp),
+    origin: Origin,
+    stamp: Stamp,
 ) -> Result<Fact, Flaw> {
     Ok(match kind {
         kind::SIGNAL => {

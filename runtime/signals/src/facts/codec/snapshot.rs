@@ -50,7 +50,8 @@ pub fn snapshot_of<'a>(facts: impl IntoIterator<Item = &'a Fact>) -> Vec<u8> {
     out.push(VERSION);
     let count_at = out.len();
     out.extend_from_slice(&[0; 8]);
-    let (mut packer, mut count) = (Packer::new(&[]), 0_u64);
+    let mut packer = Packer::new(&[]);
+    let mut count = 0_u64;
     for fact in facts {
         packer.push(fact);
         count += 1;

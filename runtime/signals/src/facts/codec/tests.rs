@@ -239,7 +239,8 @@ fn a_common_list_of_origins_saves_bytes_and_changes_nothing() {
     let common: Vec<Origin> = (1..3)
         .flat_map(|tenant| (1..9).map(move |node| Origin { tenant, node }))
         .collect();
-    let (alone, shared) = (packed(&written, &[]), packed(&written, &common));
+    let alone = packed(&written, &[]);
+    let shared = packed(&written, &common);
     assert!(shared.len() + 100 < alone.len());
     assert_eq!(unpack(&shared, &common).expect("a batch").facts, written);
     assert_eq!(

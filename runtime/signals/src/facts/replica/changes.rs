@@ -87,8 +87,10 @@ impl Replica {
             Entry::Signal(id, _) => self.signal_term(id),
             Entry::Cell(key, origin) => {
                 let runs = self.cell(&key, origin).map_or(0, |cell| cell.total);
-                let (scope, bundle) = (key.scope.0.to_le_bytes(), key.bundle);
-                let (family, exact) = (bundle.family.to_le_bytes(), bundle.exact.to_le_bytes());
+                let scope = key.scope.0.to_le_bytes();
+                let bundle = key.bundle;
+                let family = bundle.family.to_le_bytes();
+                let exact = bundle.exact.to_le_bytes();
                 let id = SignalId::of_parts(&[key.signal.as_bytes(), &scope, &family, &exact]);
                 odd(id).wrapping_mul(runs.into())
             }

@@ -130,7 +130,8 @@ impl History {
                 .map(|(id, _)| id)
                 .collect()
         };
-        let (id, origin) = (FIRST_ID, Origin { tenant: 0, node: 0 });
+        let id = FIRST_ID;
+        let origin = Origin { tenant: 0, node: 0 };
         (
             since(Subject::Signal(tree, id, origin)),
             since(Subject::Embedding(tree, id)),
@@ -273,7 +274,8 @@ impl Replica {
             fact.origin() != Origin::BUILTIN && !matches!(fact, Fact::Tomb { .. } | Fact::Other { .. })
         };
         for fact in self.facts().filter(is_versioned).collect::<Vec<_>>() {
-            let (subject, then) = (Subject::of(&fact), copy.get(&fact.entry()));
+            let subject = Subject::of(&fact);
+            let then = copy.get(&fact.entry());
             let differs = then != Some(&fact) || self.history.first(subject, version..u64::MAX).is_some();
             if let Some(earlier) = Earlier::of(then).filter(|_| differs) {
                 self.history.insert((subject, version), earlier);

@@ -47,7 +47,8 @@ impl Replica {
     /// Lays in a fact that this node's own writer has just made; nothing of its stream is missing before it.
     pub fn write(&mut self, fact: impl Borrow<Fact>, now: u64) -> Merged {
         let fact = fact.borrow();
-        let (stream, seq) = (fact.stream(), fact.stamp().seq);
+        let stream = fact.stream();
+        let seq = fact.stamp().seq;
         let merged = self.take(fact, Source::Here, now);
         if let Some(log) = self.logs.find_mut(stream) {
             if log.head.saturating_add(1) < seq {
@@ -71,7 +72,8 @@ impl Replica {
     }
 
     fn merge_from(&mut self, source: Source, fact: &Fact, now: u64) -> Merged {
-        let (stream, seq) = (fact.stream(), fact.stamp().seq);
+        let stream = fact.stream();
+        let seq = fact.stamp().seq;
         let merged = self.take(fact, source, now);
         let Some(log) = self.logs.find_mut(stream) else {
             return merged;
@@ -124,7 +126,8 @@ impl Replica {
 
     fn insert(&mut self, fact: &Fact, number: u32, now: u64) -> Merged {
         let entry = fact.entry();
-        let (origin, stamp) = (fact.origin(), fact.stamp());
+        let origin = fact.origin();
+        let stamp = fact.stamp();
         let order = match fact {
             Fact::Cell { key, cell, .. } => return self.insert_cell(*key, number, *cell, now),
             Fact::Signal { stamp, signal } => {
@@ -411,7 +414,8 @@ impl Replica {
 
     /// Drops an entry. Answers the stamp that it had.
     pub fn remove(&mut self, entry: Entry) -> Option<Stamp> {
-        let (origin, fact) = (entry.origin(), self.fact(entry)?);
+        let origin = entry.origin();
+        let fact = self.fact(entry)?;
         let stamp = match entry {
             Entry::Cell(key, _) => {
                 let slot = self.cells.slot(&key)?;

@@ -75,7 +75,8 @@ fn a_pushed_fact_does_not_hide_the_gap_before_it() {
 fn what_vouches_for_a_fact_goes_with_it() {
     let mut replica = Replica::default();
     let keep = |replica: &mut Replica, fact: &Fact| replica.keep_proof(fact, [1_u8, 2, 3].into());
-    let (first, second) = (cell_fact(1, 1, 1, 1), cell_fact(1, 1, 2, 1));
+    let first = cell_fact(1, 1, 1, 1);
+    let second = cell_fact(1, 1, 2, 1);
     assert!(!keep(&mut replica, &first), "it is not held");
     replica.merge(&first, NOW);
     assert!(keep(&mut replica, &first));
@@ -114,7 +115,8 @@ fn a_delta_is_cut_short_without_gaps_and_skips_what_was_written_again() {
 
 #[test]
 fn of_two_values_under_one_stamp_everybody_keeps_the_same() {
-    let (one, two) = (cell_fact(1, 1, 1, 5), cell_fact(1, 1, 1, 6));
+    let one = cell_fact(1, 1, 1, 5);
+    let two = cell_fact(1, 1, 1, 6);
     let mut replicas = [Replica::default(), Replica::default()];
     replicas[0].merge(one.clone(), NOW);
     assert_eq!(replicas[0].merge(two.clone(), NOW), Merged::Equivocation);
@@ -189,7 +191,8 @@ fn a_tombstone_that_is_over_hides_nothing_of_the_own_stream() {
     let params = Params::default();
     let mut ours = Replica::new(&params);
     let mut writer = Writer::resume(&ours, origin(1), 1);
-    let (killed, target) = (key(1), Target::Signal(key(1).signal));
+    let killed = key(1);
+    let target = Target::Signal(key(1).signal);
     writer.cell(&mut ours, killed, NOW, |cell| cell.total += 1);
     Writer::resume(&ours, origin(9), 1).tomb(&mut ours, target, Why::Erasure, NOW);
     let later = NOW + 15 * params.slow_half_life_ms;
@@ -255,7 +258,8 @@ fn a_fact_waits_where_its_time_is_further_ahead_than_the_bound() {
 
 #[test]
 fn what_vouches_for_a_fact_waits_with_it() {
-    let (mut replica, fact) = (Replica::default(), cell_fact(1, 1, 1, 1));
+    let mut replica = Replica::default();
+    let fact = cell_fact(1, 1, 1, 1);
     replica.merge(&fact, NOW - FUTURE_MS_MAX - 1);
     assert!(!replica.keep_proof(&fact, [1_u8, 2, 3].into()));
     replica.collect(NOW);

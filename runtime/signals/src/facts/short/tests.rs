@@ -27,7 +27,8 @@ fn twins() -> (TenantId, TenantId) {
 
 #[test]
 fn a_short_number_becomes_the_full_one_wherever_a_fact_names_it() {
-    let (ours, other) = (name("ours"), 77);
+    let ours = name("ours");
+    let other = 77;
     let full = Origin::tenant_number(&ours);
     let numbers: FullNumbers = [ours.clone(), TenantId::default()].into_iter().collect();
     let origin = |tenant| Origin { tenant, node: 3 };

@@ -35,7 +35,7 @@ fn signal(text: &str, share: Visibility) -> Signal {
 
 /// Whether a signal that has come to this many successes may be sent by a node that works for `tenants`, and whether the
 /// other tenant's node takes it.
-fn check((text, share, successes): (&str, Visibility, u32), tenants: &[u128], expected: (bool, bool)) {
+fn check(text: &str, share: Visibility, successes: u32, tenants: &[u128], expected: (bool, bool)) {
     let mut replica = Replica::default();
     let [author, reader] = TENANTS;
     let origin = Origin {
@@ -51,9 +51,11 @@ fn check((text, share, successes): (&str, Visibility, u32), tenants: &[u128], ex
     };
     let fact = writer.claim(&mut replica, said);
     writer.cell(&mut replica, key, 0, |cell| {
-        (cell.slow.n, cell.slow.y) = (9 << 16, successes << 16);
+        cell.slow.n = 9 << 16;
+        cell.slow.y = successes << 16;
     });
-    let (served, groups) = (BTreeSet::from([reader]), BTreeSet::new());
+    let served = BTreeSet::from([reader]);
+    let groups = BTreeSet::new();
     let audience = Audience {
         node: 2,
         tenants: &served,
@@ -72,14 +74,15 @@ fn check((text, share, successes): (&str, Visibility, u32), tenants: &[u128], ex
 
 #[test]
 fn a_signal_goes_to_others_when_it_is_shared_and_clean_and_has_helped() {
-    let (advice, secret) = ("Read the captions first.", "Log in with sk-abcdefgh12345678.");
+    let advice = "Read the captions first.";
+    let secret = "Log in with sk-abcdefgh12345678.";
     let [author, reader] = TENANTS;
     let public = Visibility::Public;
-    check((advice, public, 3), &[author], (true, true));
-    check((advice, public, 2), &[author], (false, true));
-    check((advice, public, 2), &[reader], (true, true));
-    check((secret, public, 3), &[author], (false, false));
-    check((secret, public, 3), &[reader], (false, false));
-    check((advice, Visibility::Tenant, 3), &[author], (false, false));
-    check((advice, Visibility::Group(7), 3), &[author], (false, false));
+    check(advice, public, 3, &[author], (true, true));
+    check(advice, public, 2, &[author], (false, true));
+    check(advice, public, 2, &[reader], (true, true));
+    check(secret, public, 3, &[author], (false, false));
+    check(secret, public, 3, &[reader], (false, false));
+    check(advice, Visibility::Tenant, 3, &[author], (false, false));
+    check(advice, Visibility::Group(7), 3, &[author], (false, false));
 }

@@ -213,7 +213,8 @@ impl Ends {
 
     /// Describes the difference between the root's count of entries and that of the chains, if there is one.
     fn missing_chains(&self) -> Option<String> {
-        let (written, chained) = (self.root.length, self.length());
+        let written = self.root.length;
+        let chained = self.length();
         (written != chained).then(|| {
             format!("a chain was changed or removed: {written} entries were written, but the chains account for {chained}")
         })

@@ -96,7 +96,8 @@ impl Archive {
             && let Ok(Versioned { format }) = serde_json::from_slice(json)
             && format > Manifest::FORMAT
         {
-            let (path, known) = (path.display(), Manifest::FORMAT);
+            let path = path.display();
+            let known = Manifest::FORMAT;
             let detail =
                 format!("`{path}` has backup format {format}, but this version supports up to {known}");
             return Err(StoreError::TooNew { detail }.into());

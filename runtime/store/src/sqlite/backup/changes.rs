@@ -127,7 +127,8 @@ pub fn compare_journals(
     created_at: Timestamp,
 ) -> Result<JournalChanges, StoreError> {
     let since = created_at.start_of_hour();
-    let (mut current, mut backup) = (Side::open(current, since)?, Side::open(backup, since)?);
+    let mut current = Side::open(current, since)?;
+    let mut backup = Side::open(backup, since)?;
     let mut jobs: Vec<JobId> = current
         .leases
         .keys()
@@ -139,7 +140,8 @@ pub fn compare_journals(
     jobs.dedup();
     let mut changes = JournalChanges::default();
     for job_id in jobs {
-        let (before, after) = (current.fold(job_id, since), backup.fold(job_id, since));
+        let before = current.fold(job_id, since);
+        let after = backup.fold(job_id, since);
         changes.writes.extend(lost_writes(&before, &after));
         let rows = [before.job(), after.job()];
         let [before, after] = rows.each_ref().map(|row| row.as_ref().map(|row| row.status));

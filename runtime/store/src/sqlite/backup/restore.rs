@@ -95,7 +95,8 @@ impl Restore {
 
     /// Moves the backup into place, and returns the directory with the replaced data, if there was any.
     pub fn commit(mut self, now: Timestamp) -> Result<Option<PathBuf>, UserError> {
-        let (dir, staged) = (&self.dir, self.unpacked.path());
+        let dir = &self.dir;
+        let staged = self.unpacked.path();
         let failed = |error: io::Error| failure("restore into", dir, &error);
         let synced = files::walk(&staged, Path::new(""), |path, _| sync(&staged.join(path)));
         synced.map_err(failed)?;
@@ -116,10 +117,8 @@ pub fn current_data(dir: &Path) -> Option<PathBuf> {
 
 /// Refuses the superuser in another user's directory, whose daemon could not open the restored files.
 fn check_owner(dir: &Path) -> io::Result<Result<(), UserError>> {
-    let (owner, writer) = (
-        fs::metadata(dir)?.uid(),
-        tempfile::tempfile_in(dir)?.metadata()?.uid(),
-    );
+    let owner = fs::metadata(dir)?.uid();
+    let writer = tempfile::tempfile_in(dir)?.metadata()?.uid();
     if writer != 0 || owner == 0 {
         return Ok(Ok(()));
     }
@@ -209,7 +208,8 @@ fn remove_empty_partials(dir: &Path) -> io::Result<()> {
 /// Durably moves those of the named entries that exist. Never overwrites one.
 fn move_entries(names: impl Iterator<Item = impl AsRef<Path>>, from: &Path, to: &Path) -> io::Result<()> {
     for name in names {
-        let (source, target) = (from.join(&name), to.join(&name));
+        let source = from.join(&name);
+        let target = to.join(&name);
         if if_present(fs::symlink_metadata(&source))?.is_none() {
             continue;
         }

@@ -58,7 +58,8 @@ pub(super) fn take(dir: &Path, copy: &Path) -> Result<Taken, UserError> {
     // The first pass may be long. It keeps the two around the pin short.
     copy_immutable(dir, copy).map_err(uncopied)?;
     copy_fleet(dir, copy).map_err(uncopied)?;
-    let (mut missing_before, mut attempts) = (BTreeSet::new(), 0);
+    let mut missing_before = BTreeSet::new();
+    let mut attempts = 0;
     let (pinned, taken) = loop {
         copy_immutable(dir, copy).map_err(uncopied)?;
         let pinned = pin(dir)?;
@@ -210,7 +211,8 @@ fn visit_bundles(control: &Connection, visit: &mut impl FnMut(PathBuf)) -> rusql
     let mut query = control.prepare("SELECT name, value FROM facts WHERE space = ?1")?;
     let mut rows = query.query([ControlSpace::Bundles.as_str()])?;
     while let Some(row) = rows.next()? {
-        let (name, value): (String, Vec<u8>) = (row.get(0)?, row.get(1)?);
+        let name: String = row.get(0)?;
+        let value: Vec<u8> = row.get(1)?;
         let tenant = name
             .split('/')
             .next()

@@ -367,7 +367,8 @@ fn the_scratch_directory_of_a_killed_process_is_removed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_are_complete_while_jobs_are_added_and_swept() {
     let site = Site::new().await;
-    let (store, is_done) = (site.store(), AtomicBool::new(false));
+    let store = site.store();
+    let is_done = AtomicBool::new(false);
     let churn = async {
         for number in (3..).take_while(|_| !is_done.load(Ordering::Relaxed)) {
             add_job(&store, number).await;
@@ -379,7 +380,8 @@ async fn backups_are_complete_while_jobs_are_added_and_swept() {
         }
     };
     let backups = async {
-        let (data, file) = (site.data(), site.path("backup"));
+        let data = site.data();
+        let file = site.path("backup");
         let all = move || {
             (0..10)
                 .map(|_| create(&data, &file, Existing::Replace, NOW))
@@ -496,7 +498,8 @@ async fn damaged_projections_are_rebuilt() {
 #[tokio::test]
 async fn a_read_that_fails_only_once_is_no_damage() {
     let site = Site::new().await;
-    let (data, checker) = (site.data(), Checker::default());
+    let data = site.data();
+    let checker = Checker::default();
     let reader = Reader::open(&data, Arc::new(BlobFolder::new(&data))).expect("it opens");
     fs::rename(site.path("data/blobs"), site.path("away")).expect("it is moved");
     let flaws = audit::verify(&reader, None, &|| true).expect("it ends").flaws;

@@ -280,7 +280,8 @@ async fn a_file_that_is_deleted_is_written_anew_or_missed() {
                     .expect("it can be removed");
             }
         };
-        let (db, beside) = (open(folder.path()), open(folder.path()));
+        let db = open(folder.path());
+        let beside = open(folder.path());
         assert_eq!(db.swap(ControlSpace::Keys, row("before", 0)).await, Ok(true));
         delete();
         assert_eq!(db.swap(ControlSpace::Keys, row("after", 0)).await, Ok(true));

@@ -49,7 +49,8 @@ pub(super) fn set_up(conn: &Connection) -> rusqlite::Result<()> {
         return Ok(());
     }
     conn.execute_batch("ALTER TABLE audit ADD COLUMN link BLOB NOT NULL DEFAULT x''")?;
-    let (mut ends, mut links) = (Ends::default(), Vec::new());
+    let mut ends = Ends::default();
+    let mut links = Vec::new();
     let mut query = conn.prepare(&format!("SELECT {COLUMNS}, link FROM audit ORDER BY number"))?;
     for entry in query.query_map([], stored)? {
         let mut entry = entry?;
@@ -115,7 +116,8 @@ fn add(conn: &Connection, entry: &AuditEntry) -> rusqlite::Result<()> {
 pub(super) fn list(
     conn: &Connection,
     tenant: Option<&TenantId>,
-    (before, rows_max): (Option<u64>, usize),
+    before: Option<u64>,
+    rows_max: usize,
 ) -> rusqlite::Result<Vec<AuditEntry>> {
     let is_meant = if tenant.is_some() {
         "tenant = ?1"

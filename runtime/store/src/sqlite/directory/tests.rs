@@ -66,7 +66,8 @@ fn a_journal_that_is_gone_gets_no_successor() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut first = claim(folder.path()).expect("it is free");
     let dir = first.path.clone();
-    let (journal, aside) = (dir.join(JOURNAL_FILE), dir.join("aside"));
+    let journal = dir.join(JOURNAL_FILE);
+    let aside = dir.join("aside");
     fs::write(&journal, "jobs").expect("it may be written");
     first.sign().expect("it is ours");
     drop(first);

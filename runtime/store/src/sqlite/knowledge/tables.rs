@@ -166,7 +166,9 @@ pub(super) fn facts(conn: &Connection) -> Result<Vec<FactRow>, StoreError> {
         .map_err(read_failure)?;
     let rows = query
         .query_map([], |row| {
-            let (key, value, hash): (Vec<u8>, Vec<u8>, Vec<u8>) = (row.get(0)?, row.get(1)?, row.get(2)?);
+            let key: Vec<u8> = row.get(0)?;
+            let value: Vec<u8> = row.get(1)?;
+            let hash: Vec<u8> = row.get(2)?;
             let is_whole = hash == fact_hash(&key, &value);
             Ok(FactRow {
                 key,
@@ -197,7 +199,7 @@ pub(super) fn receipts_since(
     rows_max: usize,
 ) -> Result<Vec<ReceiptRow>, StoreError> {
     let order = "WHERE at >= ?1 ORDER BY at, receipt_id LIMIT ?2";
-    receipts(conn, order, (from, rows_max))
+    receipts(conn, order, from, rows_max)
 }
 
 /// Receipts of jobs from a time on that have no conclusion, newest first.
@@ -207,13 +209,14 @@ pub(super) fn open_receipts(
     rows_max: usize,
 ) -> Result<Vec<ReceiptRow>, StoreError> {
     let order = format!("WHERE at >= ?1 AND {IS_OPEN} ORDER BY at DESC, receipt_id DESC LIMIT ?2");
-    receipts(conn, &order, (from, rows_max))
+    receipts(conn, &order, from, rows_max)
 }
 
 fn receipts(
     conn: &Connection,
     order: &str,
-    (from, rows_max): (Timestamp, usize),
+    from: Timestamp,
+    rows_max: usize,
 ) -> Result<Vec<ReceiptRow>, StoreError> {
     let mut query = conn
         .prepare_cached(&format!("{RECEIPT_COLUMNS} {order}"))
@@ -240,9 +243,12 @@ fn read_listed_receipt(row: &Row<'_>) -> rusqlite::Result<ReceiptRow> {
 
 /// A receipt, or where it is damaged.
 fn read_receipt(row: &Row<'_>) -> rusqlite::Result<Result<ReceiptRow, StoreError>> {
-    let (id, at): ([u8; 16], i64) = (row.get(0)?, row.get(1)?);
-    let (receipt, hash): (Vec<u8>, Vec<u8>) = (row.get(2)?, row.get(3)?);
-    let (conclusion, ended): (Option<Vec<u8>>, Option<Vec<u8>>) = (row.get(4)?, row.get(5)?);
+    let id: [u8; 16] = row.get(0)?;
+    let at: i64 = row.get(1)?;
+    let receipt: Vec<u8> = row.get(2)?;
+    let hash: Vec<u8> = row.get(3)?;
+    let conclusion: Option<Vec<u8>> = row.get(4)?;
+    let ended: Option<Vec<u8>> = row.get(5)?;
     let receipt_id = ReceiptId::from_bytes(id);
     let at = Timestamp(u64::try_from(at).unwrap_or(0));
     let end = conclusion

@@ -266,7 +266,8 @@ async fn a_file_that_is_deleted_is_written_anew() {
 
 #[tokio::test]
 async fn a_file_that_is_replaced_takes_no_writes_until_it_is_opened_anew() {
-    let (folder, other) = (folder(), folder());
+    let other = folder();
+    let folder = folder();
     drop(open(other.path()));
     let db = open(folder.path());
     assert_eq!(learn(&db, 0).await, Ok(()));

@@ -62,7 +62,8 @@ pub(super) struct Writer {
 
 impl Writer {
     pub(super) fn new(
-        (conn, file): (Connection, OpenFile),
+        conn: Connection,
+        file: OpenFile,
         options: StoreOptions,
         health: Arc<Health>,
     ) -> (Self, WriterHandle) {

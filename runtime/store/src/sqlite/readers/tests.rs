@@ -12,7 +12,8 @@ use crate::listing::{JOBS_MAX, ROWS_DEFAULT};
 fn tables(jobs: usize) -> Connection {
     let mut tables = Connection::open_in_memory().expect("it is in memory");
     views::set_up(&mut tables).expect("tables can be made");
-    let (mut fold, mut delta) = (JobFold::new(samples::job_id()), Delta::default());
+    let mut fold = JobFold::new(samples::job_id());
+    let mut delta = Delta::default();
     let submitted = JobEvent::JobSubmitted {
         spec: Arc::new(samples::spec("default")),
     };
@@ -26,8 +27,7 @@ fn tables(jobs: usize) -> Connection {
     };
     fold.apply(frame, &mut delta);
     for number in 0..jobs as u128 {
-        let job = (JobId::new(1, number), 0);
-        views::write(&tables, job, &fold, &delta).expect("rows can be written");
+        views::write(&tables, JobId::new(1, number), 0, &fold, &delta).expect("rows can be written");
     }
     tables
 }

@@ -111,7 +111,8 @@ async fn a_sweep_that_is_broken_off_anywhere_harms_nothing_and_ends() {
 async fn an_append_keeps_the_bodies_that_a_sweep_is_about_to_remove() {
     let folder = tempfile::tempdir().expect("a folder");
     let store = open(folder.path());
-    let (small, large) = (samples::body("small"), Blob::new(vec![b'l'; 300_000]));
+    let small = samples::body("small");
+    let large = Blob::new(vec![b'l'; 300_000]);
     let lead = write(&store, 1, &[&small, &large]).await;
     store.remove(job(1), lead.seq).await.expect("it is removed");
     let mut sweep = Sweep::open(folder.path(), Arc::clone(&store.folder)).expect("it opens");

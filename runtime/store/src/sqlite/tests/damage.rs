@@ -106,7 +106,8 @@ async fn deleted_inserted_and_swapped_frames_are_named() {
     .await;
     let insert = "INSERT INTO frames SELECT id + 1, epoch, at, body, hash FROM frames WHERE id =";
     check(&format!("{insert} {}", key(FRAMES)), FRAMES + 1).await;
-    let (left, right) = (key(3), key(4));
+    let left = key(3);
+    let right = key(4);
     let swap = format!(
         "UPDATE frames SET id = 0 WHERE id = {left}; UPDATE frames SET id = {left} WHERE id = {right};
          UPDATE frames SET id = {right} WHERE id = 0;"
@@ -205,7 +206,8 @@ async fn a_flipped_byte_of_the_file_never_changes_what_is_read() {
     let frames = sound.frames(job(1), 1, 100).await.expect("the journal");
     drop(sound);
     let other = tempfile::tempdir().expect("a folder");
-    let (mut seen, mut tried) = (0, 0);
+    let mut seen = 0;
+    let mut tried = 0;
     for position in (0..whole.len()).step_by(41) {
         let mut flipped = whole.clone();
         flipped[position] ^= 0x10;

@@ -91,10 +91,8 @@ async fn check_that_acked_frames_last(dir: &Path, acked: &[u64]) {
 /// What a power cut leaves is at least what was synced: the files of a store that was not closed.
 #[tokio::test]
 async fn files_copied_from_a_running_store_hold_everything_acknowledged() {
-    let (folder, copy) = (
-        tempfile::tempdir().expect("a folder"),
-        tempfile::tempdir().expect("another"),
-    );
+    let folder = tempfile::tempdir().expect("a folder");
+    let copy = tempfile::tempdir().expect("another");
     let store = open(folder.path());
     let epoch = store.take_lease(job(1), node()).await.expect("a lease").epoch;
     for seq in 1..=50 {

@@ -24,7 +24,7 @@ async fn a_full_disk_stops_the_store_and_loses_nothing() {
     let epoch = store.take_lease(job(1), node()).await.expect("a lease").epoch;
     let mut acked = 0;
     let failure = loop {
-        match store.append(frame(job(1), (epoch, acked + 1), tick(acked))).await {
+        match store.append(frame(job(1), epoch, acked + 1, tick(acked))).await {
             Ok(()) => acked += 1,
             Err(failure) => break failure,
         }
@@ -35,7 +35,7 @@ async fn a_full_disk_stops_the_store_and_loses_nothing() {
     let bytes = store.database_bytes().await.expect("it is counted");
     assert!((150_000..=200_000).contains(&bytes), "{bytes}");
     for later in [
-        store.append(frame(job(1), (epoch, acked + 1), tick(1))).await,
+        store.append(frame(job(1), epoch, acked + 1, tick(1))).await,
         store.take_lease(job(2), node()).await.map(drop),
     ] {
         assert!(matches!(later, Err(StoreError::Stopped { .. })), "{later:?}");
@@ -61,7 +61,7 @@ async fn a_full_disk_stops_the_store_and_loses_nothing() {
         "nothing acknowledged is gone, nothing invented"
     );
     store
-        .append(frame(job(1), (lease.epoch, acked + 1), tick(acked)))
+        .append(frame(job(1), lease.epoch, acked + 1, tick(acked)))
         .await
         .expect("there is room again");
     assert_eq!(store.verify(None).await.expect("an audit").flaws, []);
@@ -87,14 +87,14 @@ async fn everybody_in_a_failed_group_hears_that_it_is_unknown() {
     conn.execute_batch(trigger).expect("a trigger");
     let appends = (0..8)
         .zip(&epochs)
-        .map(|(number, epoch)| store.append(frame(job(number), (*epoch, 1), tick(1))));
+        .map(|(number, epoch)| store.append(frame(job(number), *epoch, 1, tick(1))));
     for answer in join_all(appends).await {
         let told = matches!(&answer, Err(StoreError::Stopped { detail }) if detail.contains("on fire"));
         assert!(told, "{answer:?}");
     }
     conn.execute_batch("DROP TRIGGER broken")
         .expect("the cause is gone");
-    let later = store.append(frame(job(1), (1, 1), tick(1))).await;
+    let later = store.append(frame(job(1), 1, 1, tick(1))).await;
     assert!(
         matches!(later, Err(StoreError::Stopped { .. })),
         "a stopped store stays stopped: {later:?}"
@@ -102,7 +102,7 @@ async fn everybody_in_a_failed_group_hears_that_it_is_unknown() {
     drop((store, conn));
     let store = open(folder.path());
     store
-        .append(frame(job(1), (1, 1), tick(1)))
+        .append(frame(job(1), 1, 1, tick(1)))
         .await
         .expect("a new process goes on under the same lease");
 }
@@ -115,10 +115,10 @@ async fn a_body_whose_file_cannot_be_written_stops_the_store() {
     std::fs::write(folder.path().join("blobs"), "in the way").expect("a file where a folder should be");
     let large = Append {
         blobs: vec![Blob::new(vec![7; 300_000])],
-        ..frame(job(1), (epoch, 1), tick(1))
+        ..frame(job(1), epoch, 1, tick(1))
     };
     assert!(store.append(large).await.is_err());
-    let later = store.append(frame(job(1), (epoch, 1), tick(1))).await;
+    let later = store.append(frame(job(1), epoch, 1, tick(1))).await;
     assert!(matches!(later, Err(StoreError::Stopped { .. })), "{later:?}");
     assert!(store.frames(job(1), 1, 10).await.expect("reads go on").is_empty());
 }
@@ -176,7 +176,7 @@ async fn bytes_in_the_queue_are_bounded_too() {
             .await
             .expect("a lease")
             .epoch;
-        frames.push(frame(job(number), (epoch, 1), tick(1)));
+        frames.push(frame(job(number), epoch, 1, tick(1)));
     }
     let conn = tamper(folder.path(), JOURNAL_FILE);
     conn.execute_batch("BEGIN IMMEDIATE").expect("the lock");
@@ -197,7 +197,7 @@ async fn bytes_in_the_queue_are_bounded_too() {
     };
     let epoch = store.take_lease(job(7), node()).await.expect("a lease").epoch;
     store
-        .append(frame(job(7), (epoch, 1), vec![large]))
+        .append(frame(job(7), epoch, 1, vec![large]))
         .await
         .expect("one that is too large passes alone");
 }

@@ -9,7 +9,8 @@ use crate::NewFrame;
 async fn a_follower_hears_of_each_job_that_grows_and_of_those_that_have_grown_before() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let store = open(folder.path());
-    let (old, new) = (Timestamp(1_000), Timestamp(2_000));
+    let old = Timestamp(1_000);
+    let new = Timestamp(2_000);
     let append = async |number, seq, at| {
         let lease = store.take_lease(job(number), node()).await.expect("a lease");
         let frame = Append {

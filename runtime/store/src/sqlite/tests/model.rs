@@ -67,7 +67,7 @@ impl Bed {
                 job: number,
                 late,
                 ahead,
-            } => self.append(number, (late, ahead), stamp).await,
+            } => self.append(number, late, ahead, stamp).await,
             Step::Snapshot { job: number, seq } => self.keep(number, seq).await,
             Step::Reopen => {
                 self.store.close().expect("a clean end");
@@ -76,7 +76,7 @@ impl Bed {
         }
     }
 
-    async fn append(&mut self, number: u128, (late, ahead): (u64, u64), stamp: u64) {
+    async fn append(&mut self, number: u128, late: u64, ahead: u64, stamp: u64) {
         let model = self.models.entry(number).or_default();
         let epoch = model.epoch.saturating_sub(late);
         let seq = model.frames.len() as u64 + ahead;
@@ -90,7 +90,7 @@ impl Bed {
             .map_err(|verdict| verdict.refusal(job(number), epoch, seq));
         let events = vec![JobEvent::JobCancelled { wall_ms: stamp }];
         assert_eq!(
-            self.store.append(frame(job(number), (epoch, seq), events)).await,
+            self.store.append(frame(job(number), epoch, seq, events)).await,
             expected
         );
         if expected.is_ok() {

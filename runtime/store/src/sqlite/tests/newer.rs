@@ -57,10 +57,7 @@ fn replace_frame(dir: &Path, body: &[u8]) {
     let sql = "UPDATE frames SET at = 1, body = ?1, hash = ?2 WHERE id = ?3";
     let changed = conn.execute(sql, params![body, lease.head.head.as_bytes(), lease.frame_key(1)]);
     assert_eq!(changed, Ok(1));
-    assert_eq!(
-        leases::update(&conn, &lease, ((lease.head.epoch, 1), 0)),
-        Ok(true)
-    );
+    assert_eq!(leases::update(&conn, &lease, (lease.head.epoch, 1), 0), Ok(true));
 }
 
 #[tokio::test]

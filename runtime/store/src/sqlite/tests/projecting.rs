@@ -27,7 +27,9 @@ type Rows = (
 );
 
 async fn rows(store: &SqliteStore) -> Rows {
-    let (mut tasks, mut steps, mut artifacts) = (Vec::new(), Vec::new(), Vec::new());
+    let mut tasks = Vec::new();
+    let mut steps = Vec::new();
+    let mut artifacts = Vec::new();
     for number in 0..JOBS {
         tasks.push(store.tasks(job(number)).await.expect("a read"));
         steps.push(store.steps(job(number)).await.expect("a read"));
@@ -109,10 +111,8 @@ async fn rows_are_the_same_after_the_tables_were_broken() {
 
 #[tokio::test]
 async fn tables_of_another_journal_are_not_believed() {
-    let (folder, other) = (
-        tempfile::tempdir().expect("a folder"),
-        tempfile::tempdir().expect("another"),
-    );
+    let folder = tempfile::tempdir().expect("a folder");
+    let other = tempfile::tempdir().expect("another");
     let expected = written(folder.path()).await;
     let store: Arc<dyn Store> = Arc::new(open(other.path()));
     // The same jobs with other content, and a job that the first store never had.

@@ -30,21 +30,23 @@ async fn rates_of_appends_against_the_floor() {
         let store = open(&folder.path().join(format!("w{window}")));
         let mut file = File::create(folder.path().join("floor")).expect("a file");
         let epoch = store.take_lease(job(1), node()).await.expect("a lease").epoch;
-        let (mut took, mut floor) = (Duration::ZERO, Duration::ZERO);
+        let mut took = Duration::ZERO;
+        let mut floor = Duration::ZERO;
         for slice in 0..SLICES {
-            took += appends(&store, epoch, (slice * GROUPS * window + 1, window)).await;
+            took += appends(&store, epoch, slice * GROUPS * window + 1, window).await;
             floor += plain_writes(&mut file, window);
         }
         store.close().expect("a clean end");
         let frames = (SLICES * GROUPS * window) as f64;
-        let (rate, floor_rate) = (frames / took.as_secs_f64(), frames / floor.as_secs_f64());
+        let rate = frames / took.as_secs_f64();
+        let floor_rate = frames / floor.as_secs_f64();
         let ratio = rate / floor_rate * 100.0;
         eprintln!("group of {window:5}: {rate:9.0} frames/s, floor {floor_rate:9.0}, {ratio:5.1} %");
     }
 }
 
 /// One job's lead appends a group of frames, waits for all of it, and appends the next.
-async fn appends(store: &SqliteStore, epoch: u64, (first, window): (u64, u64)) -> Duration {
+async fn appends(store: &SqliteStore, epoch: u64, first: u64, window: u64) -> Duration {
     let clock = SystemClock::new();
     for group in 0..GROUPS {
         let seqs = first + group * window..first + (group + 1) * window;

@@ -209,7 +209,8 @@ async fn visitor_of_a_frozen_directory() {
 async fn a_frozen_directory_is_read_and_not_written() {
     const NOBODY: u32 = 65_534;
     let folder = tempfile::tempdir().expect("a folder");
-    let (dir, program) = (folder.path().join("data"), folder.path().join("visitor"));
+    let dir = folder.path().join("data");
+    let program = folder.path().join("visitor");
     let store = open(&dir);
     let epoch = store.take_lease(job(1), node()).await.expect("a lease").epoch;
     store
@@ -245,10 +246,8 @@ async fn a_frozen_directory_is_read_and_not_written() {
     writeln!(child.stdin.take().expect("its input"), "{}", dir.display()).expect("it is told where");
     let said = child.wait_with_output().expect("it ends");
     set_mode(&dir, 0o755);
-    let (out, err) = (
-        String::from_utf8_lossy(&said.stdout),
-        String::from_utf8_lossy(&said.stderr),
-    );
+    let out = String::from_utf8_lossy(&said.stdout);
+    let err = String::from_utf8_lossy(&said.stderr);
     assert!(
         out.contains("refused true frames 1 tasks 2 flaws 0"),
         "{out}\n{err}"

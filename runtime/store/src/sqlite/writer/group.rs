@@ -47,7 +47,8 @@ pub(super) struct Group<'a> {
 impl<'a> Group<'a> {
     pub(super) fn new(
         conn: &'a Connection,
-        (heads, has_removed): (&'a mut HashMap<JobId, LeaseRow>, &'a mut bool),
+        heads: &'a mut HashMap<JobId, LeaseRow>,
+        has_removed: &'a mut bool,
     ) -> Self {
         Self {
             conn,
@@ -68,7 +69,7 @@ impl<'a> Group<'a> {
                 job_id,
                 last_seq,
                 costs,
-            } => self.remove((job_id, last_seq), &costs)?,
+            } => self.remove(job_id, last_seq, &costs)?,
             Work::Book(costs) => {
                 removed::add_all(self.conn, &[costs]).map_err(|error| write_failure(&error))?;
                 Ok(Written::Done)
@@ -84,7 +85,7 @@ impl<'a> Group<'a> {
     pub(super) fn finish(mut self) -> Result<Report, StoreError> {
         for (job_id, Moved { before, bytes }) in std::mem::take(&mut self.moved) {
             let lease = self.heads.get(&job_id).expect("a job that moved has a head");
-            let updated = leases::update(self.conn, lease, (before, bytes));
+            let updated = leases::update(self.conn, lease, before, bytes);
             if !updated.map_err(|error| write_failure(&error))? {
                 let detail = format!("the lease row of job {job_id} was modified externally");
                 return Err(StoreError::Corrupt { detail });
@@ -171,15 +172,12 @@ impl<'a> Group<'a> {
         Ok(())
     }
 
-    fn remove(
-        &mut self,
-        (job_id, last_seq): (JobId, u64),
-        costs: &[HourlyCosts],
-    ) -> Result<Answer, StoreError> {
+    fn remove(&mut self, job_id: JobId, last_seq: u64, costs: &[HourlyCosts]) -> Result<Answer, StoreError> {
         let Some(lease) = self.head(job_id)? else {
             return Ok(Err(StoreError::NoJob { job_id }));
         };
-        let (job_no, last) = (lease.job_no, lease.head.last_seq);
+        let job_no = lease.job_no;
+        let last = lease.head.last_seq;
         if last != last_seq {
             return Ok(Err(Verdict::OutOfOrder { last }.refusal(job_id, 0, last_seq)));
         }
@@ -188,7 +186,8 @@ impl<'a> Group<'a> {
         self.heads.remove(&job_id);
         // A lease that was taken in the same group has no row any more that could be moved on.
         self.moved.remove(&job_id);
-        (*self.has_removed, self.report.has_removed) = (true, true);
+        *self.has_removed = true;
+        self.report.has_removed = true;
         self.report.jobs.push(job_id);
         Ok(Ok(Written::Done))
     }
@@ -226,7 +225,8 @@ impl<'a> Group<'a> {
         let Some(lease) = self.head(job_id)? else {
             return Ok(Err(StoreError::NoJob { job_id }));
         };
-        let (job_no, last) = (lease.job_no, lease.head.last_seq);
+        let job_no = lease.job_no;
+        let last = lease.head.last_seq;
         if snapshot.seq > last {
             return Ok(Err(Verdict::OutOfOrder { last }.refusal(job_id, 0, snapshot.seq)));
         }

@@ -32,7 +32,8 @@ impl Extractor for Books {
         let content = String::from_utf8_lossy(bytes).replace("\r\n\r\n", "\0");
         let mut book = Extracted::default();
         for (number, page) in (1..).zip(content.split('\0').skip(1)) {
-            let (start, part) = (book.text.len() as u64, Part::Page(number));
+            let start = book.text.len() as u64;
+            let part = Part::Page(number);
             book.locations.push(Location { start, part });
             write!(book.text, "{page}\n\n").expect("a string grows");
         }

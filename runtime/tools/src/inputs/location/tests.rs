@@ -9,7 +9,8 @@ fn named(text: &str, parts: &[(&str, Part)], quote: &str) -> Option<String> {
         start: offset(words),
         part: part.clone(),
     });
-    let (start, end) = (offset(quote), offset(quote) + quote.len() as u64);
+    let start = offset(quote);
+    let end = offset(quote) + quote.len() as u64;
     let from = |start: u64| &text.as_bytes()[usize::try_from(start).expect("a short text")..];
     name(&locations.collect::<Vec<_>>(), Place { start, end }, from).expect("memory can be read")
 }

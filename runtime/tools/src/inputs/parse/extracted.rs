@@ -26,8 +26,8 @@ pub(super) fn parse(text: &str, mut block: Option<Block>, page: &mut Page) -> Op
                 page.end_heading(marks);
                 Some(Block::Paragraph)
             }
-            None if line.starts_with("| ") => Some(row((start, line), 0, RowKind::Header, page)),
-            Some(Block::Table(column)) => Some(row((start, line), column, RowKind::Data, page)),
+            None if line.starts_with("| ") => Some(row(start, line, 0, RowKind::Header, page)),
+            Some(Block::Table(column)) => Some(row(start, line, column, RowKind::Data, page)),
             None | Some(Block::Paragraph) => {
                 page.current.push_str(line, start);
                 Some(Block::Paragraph)
@@ -38,7 +38,7 @@ pub(super) fn parse(text: &str, mut block: Option<Block>, page: &mut Page) -> Op
 }
 
 /// Reads a row, or the part of it from `column` on.
-fn row((start, line): (usize, &str), column: usize, kind: RowKind, page: &mut Page) -> Block {
+fn row(start: usize, line: &str, column: usize, kind: RowKind, page: &mut Page) -> Block {
     let cells = line.strip_prefix('|').filter(|_| column == 0).unwrap_or(line);
     let mut at = start + line.len() - cells.len();
     let mut row = Row::at(column);

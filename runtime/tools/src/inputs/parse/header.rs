@@ -89,7 +89,8 @@ pub(in crate::inputs) fn names_numbers(names: &[String], data: &[String]) -> boo
 /// Whether the first row labels the columns. A label above a number is evidence for it. A sentence, an address, or a
 /// number above a number of the same form is evidence against it. Without evidence, the row is a header.
 pub(in crate::inputs) fn is_header(first: &[String], second: &[String]) -> bool {
-    let (mut labels, mut values) = (0, 0);
+    let mut labels = 0;
+    let mut values = 0;
     for (column, upper) in first.iter().enumerate() {
         let lower = second.get(column).map_or("", String::as_str);
         if is_free_text(upper) || (is_number(upper) && is_alike(upper, lower)) {

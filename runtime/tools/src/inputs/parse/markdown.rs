@@ -45,23 +45,18 @@ pub(in crate::inputs) struct Fences {
 }
 
 /// Parses one segment.
-pub(super) fn parse(text: &str, (place, fences): (Position, &Fences), page: &mut Page) {
+pub(super) fn parse(text: &str, place: Position, fences: &Fences, page: &mut Page) {
     page.markdown.is_in_listing = fences.continues;
     page.markdown.is_in_line = page.is_in_line && fences.open.is_none();
     let listing = fences.open.as_deref().map_or(0, |fence| listing_end(text, fence));
     if listing > 0 {
         page.code(|page| plain::parse(without_fence(&text[..listing]), Style::Listing, page));
     }
-    page.markdown = parse_at((text, listing), (place, page.markdown), page, 0);
+    page.markdown = parse_at(text, listing, place, page.markdown, page, 0);
 }
 
 /// Parses the text from a position on, and returns the blocks that it leaves open.
-fn parse_at(
-    (text, from): (&str, usize),
-    (place, open): (Position, Open),
-    page: &mut Page,
-    nested: usize,
-) -> Open {
+fn parse_at(text: &str, from: usize, place: Position, open: Open, page: &mut Page, nested: usize) -> Open {
     page.current.shift_by(from);
     let bare = unwrapped(&text[from..]);
     let rewritten = extensions::rewrite(&bare, open);
@@ -400,7 +395,8 @@ impl Reader<'_> {
         let (Some(first), Some(last)) = (block.pieces.first(), block.pieces.last()) else {
             return;
         };
-        let (start, end) = (first.start, last.end.min(block.range.end).max(first.start));
+        let start = first.start;
+        let end = last.end.min(block.range.end).max(first.start);
         let text = self.text;
         // Marks of quotes and lists between the lines of a block are no part of it.
         let source = if block.pieces.windows(2).all(|pair| pair[0].end == pair[1].start) {
@@ -409,8 +405,14 @@ impl Reader<'_> {
             Cow::Owned(pieces_alone(text, &block.pieces, start..end))
         };
         if block.kind == BlockKind::Markdown {
-            let position = (Position::Later, Open::default());
-            parse_at((&text[..end], start), position, self.page, self.nested + 1);
+            parse_at(
+                &text[..end],
+                start,
+                Position::Later,
+                Open::default(),
+                self.page,
+                self.nested + 1,
+            );
             return;
         }
         self.page.current.shift_by(start);
@@ -443,10 +445,8 @@ fn pieces_alone(text: &str, pieces: &[ops::Range<usize>], range: ops::Range<usiz
     let mut alone = String::with_capacity(range.len());
     let mut at = range.start;
     for piece in pieces {
-        let (start, end) = (
-            piece.start.max(at),
-            piece.end.clamp(piece.start.max(at), range.end),
-        );
+        let start = piece.start.max(at);
+        let end = piece.end.clamp(piece.start.max(at), range.end);
         alone.extend(std::iter::repeat_n(' ', start - at));
         alone.push_str(&text[start..end]);
         at = end;

@@ -85,7 +85,7 @@ impl Reader<'_> {
                 self.end_text();
                 self.open = None;
             }
-            Some(OpenText::Quoted(quotes)) => return self.quoted_line((line, start), quotes),
+            Some(OpenText::Quoted(quotes)) => return self.quoted_line(line, start, quotes),
             None => {}
         }
         let content = line.trim();
@@ -106,7 +106,7 @@ impl Reader<'_> {
                 self.line(behind, at, next);
             }
         } else {
-            self.entry(content, (at, indent_of(line)), next);
+            self.entry(content, at, indent_of(line), next);
         }
     }
 
@@ -149,7 +149,7 @@ impl Reader<'_> {
         self.page.end_block();
     }
 
-    fn entry(&mut self, content: &str, (mut at, mut indent): (usize, usize), next: Option<&str>) {
+    fn entry(&mut self, content: &str, mut at: usize, mut indent: usize, next: Option<&str>) {
         if self.in_comment {
             self.end_record();
         }
@@ -158,7 +158,9 @@ impl Reader<'_> {
             self.end_record();
             let inner = item.trim_start();
             let skipped = rest.len() - inner.len();
-            (at, indent, rest) = (at + skipped, indent + skipped, inner);
+            at += skipped;
+            indent += skipped;
+            rest = inner;
         }
         if let Some((name, value)) = self.split(rest) {
             self.fields.end_name(self.page);
@@ -167,13 +169,13 @@ impl Reader<'_> {
                 unquoted(name),
                 at + (name.len() - name.trim_start_matches(['"', '\'']).len()),
             ));
-            self.value(value, (value_at, indent), next);
+            self.value(value, value_at, indent, next);
         } else {
             // It belongs to the name above, if that has no value yet.
             if self.page.current.has_text() && self.fields.heading().is_none() {
                 self.page.current.push_break((at, at));
             }
-            self.value(rest, (at, indent.saturating_sub(1)), next);
+            self.value(rest, at, indent.saturating_sub(1), next);
         }
     }
 
@@ -199,7 +201,7 @@ impl Reader<'_> {
         None
     }
 
-    fn value(&mut self, value: &str, (at, indent): (usize, usize), next: Option<&str>) {
+    fn value(&mut self, value: &str, at: usize, indent: usize, next: Option<&str>) {
         let is_yaml = self.dialect == Dialect::Yaml;
         if is_yaml && is_block_header(value) {
             return self.begin_text(OpenText::Indented(indent));
@@ -207,7 +209,7 @@ impl Reader<'_> {
         for quotes in ["\"\"\"", "'''"].into_iter().filter(|_| !is_yaml) {
             if let Some(first) = value.strip_prefix(quotes) {
                 self.begin_text(OpenText::Quoted(quotes));
-                return self.quoted_line((first, at + quotes.len()), quotes);
+                return self.quoted_line(first, at + quotes.len(), quotes);
             }
         }
         let goes_on = is_yaml && next.is_some_and(|next| self.is_continued(next, indent));
@@ -283,7 +285,7 @@ impl Reader<'_> {
         }
     }
 
-    fn quoted_line(&mut self, (line, start): (&str, usize), quotes: &'static str) {
+    fn quoted_line(&mut self, line: &str, start: usize, quotes: &'static str) {
         if let Some(end) = line.find(quotes) {
             self.lines.push_str(&line[..end], start, self.page);
             self.end_text();

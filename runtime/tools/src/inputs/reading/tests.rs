@@ -43,7 +43,8 @@ fn work_grows_with_the_text() {
         ("a.srt", "<<<"),
         ("a.txt", "a\n"),
     ] {
-        let (once, twice) = (work(name, part, 4_000), work(name, part, 8_000));
+        let once = work(name, part, 4_000);
+        let twice = work(name, part, 8_000);
         assert!(twice * 2 <= once * 5, "{name} {part:?}: {once}, then {twice}");
     }
 }

@@ -58,7 +58,8 @@ fn lines_are_counted_across_blocks_in_any_encoding() {
     );
     let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
     let bench = Bench::new(&[("a.txt", text.as_bytes()), ("b.txt", &utf16)]);
-    let (narrow, wide) = (text.len() - 19, utf16.len() - 38);
+    let narrow = text.len() - 19;
+    let wide = utf16.len() - 38;
     assert!(narrow as u64 > BLOCK_BYTES);
     assert_eq!(
         bench.run("grep", &json!({ "pattern": "needle" })).text,

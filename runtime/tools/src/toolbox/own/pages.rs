@@ -146,7 +146,8 @@ impl Pages {
     pub(super) async fn read(
         &self,
         page: &HttpCall,
-        (args, span): (&Value, Option<TraceParent>),
+        args: &Value,
+        span: Option<TraceParent>,
         vault: &Arc<dyn Vault>,
     ) -> Result<String, ToolOutput> {
         let url = page_url::filled(&page.url, args.as_object().unwrap_or(&Map::new()));
@@ -258,7 +259,8 @@ async fn secrets(page: &HttpCall, vault: &Arc<dyn Vault>) -> Result<Secrets, Too
     if page.headers.is_empty() {
         return Ok(Secrets::new());
     }
-    let (wanted, vault) = (page.headers.clone(), Arc::clone(vault));
+    let wanted = page.headers.clone();
+    let vault = Arc::clone(vault);
     let reading = tokio::task::spawn_blocking(move || {
         let values = wanted.into_iter().map(|(name, of)| Ok((name, vault.value(&of)?)));
         values.collect::<Result<Secrets, String>>()
@@ -310,7 +312,8 @@ async fn read_body(mut response: Response, bytes: &mut Vec<u8>) -> reqwest::Resu
 
 /// The text of an answer, read up to its bound.
 async fn text_of(response: Response, redactor: &Redactor) -> Result<String, ToolOutput> {
-    let (status, encoding) = (response.status(), encoding_of(response.headers()));
+    let status = response.status();
+    let encoding = encoding_of(response.headers());
     let mut bytes = Vec::new();
     let read = read_body(response, &mut bytes).await;
     read.map_err(|error| lost(&error))?;
@@ -388,7 +391,8 @@ fn encoding_of(headers: &HeaderMap) -> Encoding {
 /// What has become of a request without an answer, with the causes, which say more than the error itself, and without
 /// its URL.
 fn lost(error: &reqwest::Error) -> ToolOutput {
-    let (mut causes, mut is_private) = (String::new(), false);
+    let mut causes = String::new();
+    let mut is_private = false;
     let mut cause = error.source();
     while let Some(inner) = cause {
         causes = format!("{causes}: {inner}");

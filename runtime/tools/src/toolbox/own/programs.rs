@@ -20,7 +20,8 @@ pub(super) async fn start(
     context: &ToolContext,
     mut variables: Variables,
 ) -> Result<Box<dyn Process>, AgentFailure> {
-    let (programs, files) = (Arc::clone(programs), Arc::clone(&context.own.files));
+    let programs = Arc::clone(programs);
+    let files = Arc::clone(&context.own.files);
     let program = program.clone();
     variables.extend(
         context

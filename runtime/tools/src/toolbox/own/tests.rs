@@ -95,11 +95,11 @@ async fn output((name, argument): (&str, &str), result: Option<Value>, needs_who
     } else {
         json!({ "n": 1 })
     };
-    output_of((run, &args), result, needs_whole).await
+    output_of(run, &args, result, needs_whole).await
 }
 
 /// The output of a tool that is carried out like this.
-async fn output_of((run, args): (ToolRun, &Value), result: Option<Value>, needs_whole: bool) -> ToolOutput {
+async fn output_of(run: ToolRun, args: &Value, result: Option<Value>, needs_whole: bool) -> ToolOutput {
     let schema = json!({ "type": "object", "properties": { "n": { "type": "integer" } } });
     let tool = OwnTool {
         description: String::new(),
@@ -127,7 +127,7 @@ async fn output_of((run, args): (ToolRun, &Value), result: Option<Value>, needs_
         ..context(&bench.sources)
     };
     let runner = OwnToolRunner::new(ports);
-    runner.run(&context, (&tool, &call("tool", args))).await
+    runner.run(&context, &tool, &call("tool", args)).await
 }
 
 #[tokio::test(start_paused = true)]
@@ -186,7 +186,7 @@ async fn what_a_person_has_to_mend_is_no_failure_of_the_agent() {
         method: HttpMethod::Get,
         form: false,
     };
-    let lacks_secret = output_of((ToolRun::Http(page), &json!({})), None, false).await;
+    let lacks_secret = output_of(ToolRun::Http(page), &json!({}), None, false).await;
     let lacks_program = output(("lack", "`jq` is not installed"), None, true).await;
     let has_failed = output(("fail", "no such unit"), None, true).await;
     for (output, hindrance, text) in [

@@ -30,7 +30,8 @@ impl OwnToolRunner {
     pub(in super::super) async fn write(
         &self,
         context: &ToolContext,
-        (tool, call): (&OwnTool, &ToolCall),
+        tool: &OwnTool,
+        call: &ToolCall,
         step: WriteStep,
     ) -> WriteOutcome {
         let write = Write {

@@ -5,10 +5,8 @@ use crate::toolbox::tests::Bench;
 
 #[test]
 fn a_job_keeps_its_view_and_another_job_gets_its_own() {
-    let (one, other) = (
-        Bench::new(&[("a.txt", b"One.")]),
-        Bench::new(&[("b.txt", b"Two.")]),
-    );
+    let one = Bench::new(&[("a.txt", b"One.")]);
+    let other = Bench::new(&[("b.txt", b"Two.")]);
     let views = Views::default();
     let first = views.of(&one.sources);
     let listing = first.listing().expect("it can be listed");

@@ -125,11 +125,9 @@ impl Shell {
             .filter(|seconds| *seconds > 0)
             .unwrap_or(SECONDS_DEFAULT);
         let seconds = seconds.min(self.settings.seconds_max);
-        let (shell, kept, tree) = (
-            self.another(self.is_used.swap(true, Ordering::Relaxed)),
-            self.site.lock().await.take(),
-            Arc::clone(&files),
-        );
+        let shell = self.another(self.is_used.swap(true, Ordering::Relaxed));
+        let kept = self.site.lock().await.take();
+        let tree = Arc::clone(&files);
         let (mut process, mut site) =
             blocking(move || shell.start_command(call.command, kept, &tree)).await?;
         let mut output = Output::default();

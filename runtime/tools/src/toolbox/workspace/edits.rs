@@ -139,7 +139,8 @@ impl ShowChanges {
     pub(super) const DESCRIPTION: &str = "Shows all changes to the project since the job started, as a diff.";
 
     pub(super) fn work(self, base: &Tree, files: &Tree) -> String {
-        let (mut changes, mut output) = (base.changes_to(files), Capped::default());
+        let mut changes = base.changes_to(files);
+        let mut output = Capped::default();
         let prefix = if self.path == "." {
             ""
         } else {

@@ -45,7 +45,8 @@ fn the_kind_of_task_says_what_is_done_and_to_what() {
 
 #[test]
 fn who_cannot_read_words_is_shown_none_and_follows_strategies_instead() {
-    let (program, model) = (spec("builtin/extract"), spec("anthropic/claude-sonnet-4-5"));
+    let program = spec("builtin/extract");
+    let model = spec("anthropic/claude-sonnet-4-5");
     let (agent_of_program, role) = reader(&program);
     assert!(!agent_of_program.reads_text(role));
     assert_eq!(agent_of_program.schemas(role), ["extract_strategy"]);

@@ -38,8 +38,8 @@ fn tasks_on_items_of_one_name_belong_together() {
     }
     let tasks = [0, 1, 2].map(|index| task("mend", index));
     let expected = [None, Some(task("open", 0)), None];
-    let found = owners(&job, &roles, (1, &tasks));
+    let found = owners(&job, &roles, 1, &tasks);
     assert_eq!(found, tasks.into_iter().zip(expected).collect::<Owners>());
     let openers = [task("open", 0)];
-    assert_eq!(owners(&job, &roles, (0, &openers)), Owners::new());
+    assert_eq!(owners(&job, &roles, 0, &openers), Owners::new());
 }

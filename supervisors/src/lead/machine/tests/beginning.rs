@@ -102,7 +102,9 @@ fn a_seed_is_made_of_what_a_task_is_and_of_nothing_else() {
         let lead = world.run();
         seeds(&world, &lead)
     };
-    let (few, many, other) = (seeds_of(2, "why?"), seeds_of(3, "why?"), seeds_of(2, "how come?"));
+    let few = seeds_of(2, "why?");
+    let many = seeds_of(3, "why?");
+    let other = seeds_of(2, "how come?");
     let distinct: BTreeSet<&Digest> = few.values().collect();
     assert_eq!(distinct.len(), few.len(), "no two agents draw the same: {few:?}");
     for (of, seed) in &few {

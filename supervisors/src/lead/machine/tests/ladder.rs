@@ -95,7 +95,8 @@ fn each_model_is_judged_by_its_own_work() {
             (*receipt_id, scores.collect())
         })
         .collect();
-    let (small, medium) = (worker_receipt(reader(0), 0), worker_receipt(reader(0), 1));
+    let small = worker_receipt(reader(0), 0);
+    let medium = worker_receipt(reader(0), 1);
     assert_eq!((&told[&small][..], &told[&medium][..]), (&[0][..], &[1000][..]));
     assert!(world.refused.contains(&small) && !world.refused.contains(&medium));
     assert_eq!(world.concluded.len(), told.len(), "each run is told once");
@@ -136,7 +137,8 @@ const CIRCLE: usize = 8;
 /// A world in which the first models of a list go round in circles of this many steps.
 fn circling(models: usize, steps: usize) -> World {
     let mut world = world(1, 0);
-    (world.behaviour.circling_models, world.behaviour.circle_steps) = (models, steps);
+    world.behaviour.circling_models = models;
+    world.behaviour.circle_steps = steps;
     world
 }
 

@@ -249,7 +249,8 @@ fn a_planner_is_needed_no_more_where_its_plan_has_come_right() {
 fn what_can_never_begin_gives_back_what_was_reserved_for_it() {
     let mut job = Planned::with(vec![agent("search", &[]), agent("say", &["search"])]);
     job.end("search", true);
-    let (from, step_id) = (job.newest().key, StepId::derive(task_of("say"), 0));
+    let from = job.newest().key;
+    let step_id = StepId::derive(task_of("say"), 0);
     let amount = Amount {
         steps: 1,
         ..Amount::ZERO

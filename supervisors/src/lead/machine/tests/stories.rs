@@ -39,7 +39,8 @@ impl Told {
 
     fn begin(&mut self, budget: Limits, topup: Option<Limits>) {
         let spec = serde_json::json!({"name": "t", "goal": "why?", "budget": budget});
-        let (node_id, epoch) = (NodeId::new(1, 1), self.lead.job().epoch + 1);
+        let node_id = NodeId::new(1, 1);
+        let epoch = self.lead.job().epoch + 1;
         let spec = Some(Arc::new(serde_json::from_value(spec).expect("the spec is valid")));
         self.hear(LeadInput::Begin {
             node_id,
@@ -50,7 +51,8 @@ impl Told {
             invalid: None,
             request: None,
         });
-        let (items, body) = (Vec::new(), Blob::new(b"listing".to_vec()));
+        let items = Vec::new();
+        let body = Blob::new(b"listing".to_vec());
         let listed = Ok(Listed {
             items,
             documents: 0,
@@ -168,13 +170,11 @@ fn the_record_of_a_step_and_the_reservation_of_the_next_share_a_frame() {
     let mut told = Told::over(&[]);
     told.begin(Limits::default(), None);
     told.hear(templated(vec![node("answer", NodeKind::Agent, &[])]));
-    let (from, amount) = (
-        worker("answer"),
-        Amount {
-            steps: 1,
-            ..Amount::ZERO
-        },
-    );
+    let from = worker("answer");
+    let amount = Amount {
+        steps: 1,
+        ..Amount::ZERO
+    };
     let step_id = StepId::derive(from.task_id, 0);
     told.report(
         from,
@@ -184,7 +184,8 @@ fn the_record_of_a_step_and_the_reservation_of_the_next_share_a_frame() {
             floor: None,
         }),
     );
-    let (frames, orders) = (told.lead.seq(), told.steps.len());
+    let frames = told.lead.seq();
+    let orders = told.steps.len();
     let (step, body) = taken(from, amount);
     let next_id = StepId::derive(from.task_id, 1);
     let next = Some(Reservation {
@@ -216,14 +217,13 @@ fn a_local_read_takes_one_frame_unless_it_is_slow() {
         let mut told = Told::over(&[]);
         told.begin(Limits::default(), None);
         told.hear(templated(vec![node("answer", NodeKind::Agent, &[])]));
-        let (from, amount) = (
-            worker("answer"),
-            Amount {
-                steps: 1,
-                ..Amount::ZERO
-            },
-        );
-        let (step_id, frames) = (StepId::derive(from.task_id, 0), told.lead.seq());
+        let from = worker("answer");
+        let amount = Amount {
+            steps: 1,
+            ..Amount::ZERO
+        };
+        let step_id = StepId::derive(from.task_id, 0);
+        let frames = told.lead.seq();
         told.report(
             from,
             AgentEvent::ReserveRead(Reservation {
@@ -677,7 +677,8 @@ fn a_wait_for_budget_ends_with_the_steps_under_way() {
     ]));
     reserved(&mut told, worker("crashes"), ONE_STEP);
     reserved(&mut told, worker("waits"), ONE_STEP);
-    let (agent, detail) = (worker("crashes"), "it is gone".to_owned());
+    let agent = worker("crashes");
+    let detail = "it is gone".to_owned();
     told.hear(LeadInput::Crashed { agent, detail });
     let refused = told
         .steps

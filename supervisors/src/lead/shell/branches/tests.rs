@@ -11,7 +11,8 @@ async fn the_tree_is_as_deep_as_the_work_and_a_crash_stays_in_its_subtree() {
     let (lead, _) = Actor::spawn(None, Branch, Arc::clone(&sink))
         .await
         .expect("a lead");
-    let (mut branches, mut agents) = (Branches::new(Arc::clone(&sink)), Vec::new());
+    let mut branches = Branches::new(Arc::clone(&sink));
+    let mut agents = Vec::new();
     for names in ["a", "a b", "a b c", "d"] {
         let names = names.split(' ').map(str::to_owned).collect();
         let (supervisor, path) = branches.grow(lead.get_cell(), names).await.expect("a supervisor");
@@ -29,7 +30,8 @@ async fn the_tree_is_as_deep_as_the_work_and_a_crash_stays_in_its_subtree() {
         [2, 3, 4, 2]
     );
 
-    let (inner, other) = (above(&agents[1]).remove(0), above(&agents[3]).remove(0));
+    let inner = above(&agents[1]).remove(0);
+    let other = above(&agents[3]).remove(0);
     inner.kill();
     assert_eq!(ends.recv().await, Some(inner.get_id()));
     assert_eq!(

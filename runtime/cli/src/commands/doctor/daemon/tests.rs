@@ -158,7 +158,9 @@ fn a_fleet_is_told_of_once() {
         tenants: None,
         cluster: None,
     };
-    let (here, up, revoked) = (LinkState::Here, LinkState::Up, LinkState::Revoked);
+    let here = LinkState::Here;
+    let up = LinkState::Up;
+    let revoked = LinkState::Revoked;
     for (states, expected) in [
         (&[here, up, up, revoked][..], "3 nodes, all up"),
         (&[revoked, LinkState::Unknown], "this node was revoked"),

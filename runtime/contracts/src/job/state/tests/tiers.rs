@@ -20,7 +20,8 @@ fn escalated(task_id: TaskId, [from, to]: [&str; 2]) -> JobEvent {
 
 /// A reader whose work by the small model was refused after one step.
 fn refused_once() -> JobState {
-    let (mut job, task_id) = (submitted(), reader(0));
+    let mut job = submitted();
+    let task_id = reader(0);
     for event in [
         started(task_id, 1),
         step(task_id, 0),
@@ -46,7 +47,8 @@ fn what_a_refused_model_did_is_no_work_of_the_next_and_is_paid_for_all_the_same(
 
 #[test]
 fn each_model_is_told_with_its_attempts_and_its_cost() {
-    let (mut job, task_id) = (refused_once(), reader(0));
+    let mut job = refused_once();
+    let task_id = reader(0);
     for event in [
         started(task_id, 2),
         step(task_id, 1),
@@ -82,7 +84,8 @@ fn each_model_is_told_with_its_attempts_and_its_cost() {
 /// Two attempts were lost with the small model, so that the large one had a single one left.
 #[test]
 fn each_model_has_attempts_of_its_own_and_the_task_one_share_of_agents() {
-    let (mut job, task_id) = (submitted(), reader(0));
+    let mut job = submitted();
+    let task_id = reader(0);
     let retried = |attempt, reason| JobEvent::TaskRetried {
         task_id,
         attempt,
@@ -117,7 +120,8 @@ fn each_model_has_attempts_of_its_own_and_the_task_one_share_of_agents() {
 
 #[test]
 fn what_was_seen_of_a_model_that_got_nowhere_is_known_until_the_task_is_reopened() {
-    let (mut job, task_id) = (refused_once(), reader(0));
+    let mut job = refused_once();
+    let task_id = reader(0);
     assert_eq!(
         job.tasks[&task_id].stall_before(),
         None,
@@ -135,7 +139,8 @@ fn what_was_seen_of_a_model_that_got_nowhere_is_known_until_the_task_is_reopened
 
 #[test]
 fn a_task_that_is_reopened_stays_with_the_model_that_it_had_reached() {
-    let (mut job, task_id) = (refused_once(), reader(0));
+    let mut job = refused_once();
+    let task_id = reader(0);
     assert_eq!(job.tasks[&task_id].lost_agents(), 1);
     job.apply(&succeeded(task_id, "x"));
     job.apply(&escalated(task_id, ["a/large", "a/huge"]));

@@ -16,7 +16,8 @@ fn the_pause_grows_with_the_duration_of_the_last_check() {
         };
         schedule.due(Duration::from_secs(now))
     };
-    let (pages, full) = (Some(CheckStage::Pages), Some(CheckStage::Contents));
+    let pages = Some(CheckStage::Pages);
+    let full = Some(CheckStage::Contents);
     assert_eq!([59, 60, 3600].map(|now| due(0, false, now)), [None, pages, full]);
     assert_eq!([1, 2].map(|now| due(0, true, now)), [None, full]);
     assert_eq!([5999, 6000].map(|now| due(30, false, now)), [None, full]);

@@ -8,11 +8,13 @@ use crate::services::jobs::testing::{Journal, store_with, wall_of};
 
 /// Returns the calls of all pages, and the number of pages.
 async fn walk(wall: &Wall, mut query: CallAuditQuery) -> (Vec<AuditedCall>, usize) {
-    let (mut calls, mut pages) = (Vec::new(), 0);
+    let mut calls = Vec::new();
+    let mut pages = 0;
     loop {
         let CallAudit { rows, next } = page(wall, query.clone()).await.expect("a page");
         calls.extend(rows);
-        (pages, query.after) = (pages + 1, next);
+        pages = pages + 1;
+        query.after = next;
         if query.after.is_none() {
             return (calls, pages);
         }
@@ -24,7 +26,8 @@ async fn walk(wall: &Wall, mut query: CallAuditQuery) -> (Vec<AuditedCall>, usiz
 async fn each_call_is_listed_once_across_pages() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut long = Journal::new(JobId::new(1, 3), "shop");
-    let (reads, writes) = (2 * BATCH_ROWS, BATCH_ROWS + 1);
+    let reads = 2 * BATCH_ROWS;
+    let writes = BATCH_ROWS + 1;
     (0..reads).for_each(|_| long.read());
     for _ in 0..writes {
         long.write(CallState::Done, &json!({}), "");

@@ -52,6 +52,6 @@ async fn no_filter_shows_another_tenants_call() {
         for filter in [all(), by_job.clone(), by_tenant.clone()] {
             assert_eq!(list(&wall, filter).await.expect("a page").len(), expected);
         }
-        assert_eq!(find(&wall, ("effect", id.clone())).await.is_ok(), expected == 1);
+        assert_eq!(find(&wall, "effect", id.clone()).await.is_ok(), expected == 1);
     }
 }

@@ -95,7 +95,8 @@ impl Claimed {
             shared.release(job_id, tenant, Held::MayResume).await;
             return Ok(None);
         };
-        (row.deaths, row.progress) = (suspects::deaths(&row, done(&job)), done(&job));
+        row.deaths = suspects::deaths(&row, done(&job));
+        row.progress = done(&job);
         row.needs = shared.needs_of(job_id).await?;
         let mut can_run = shared.unmet(&row.needs).await?.is_empty();
         let mut trial = None;

@@ -17,7 +17,8 @@ fn a_tenant_at_its_limit_keeps_no_other_waiting() {
 
 #[test]
 fn pools_share_the_slots_of_the_node() {
-    let (places, tenant) = (Arc::new(Places::new(16)), TenantId::default());
+    let places = Arc::new(Places::new(16));
+    let tenant = TenantId::default();
     let free = || [Pool::All, Pool::Resumed, Pool::Spare].map(|pool| places.free(pool));
     assert_eq!(free(), [16, 8, 2]);
     let taken: Vec<_> = (0..7)

@@ -25,8 +25,10 @@ fn open(job_id: JobId, done: u64) -> Open {
 }
 
 /// What is on record when a daemon dies, because its power fails or over a deadly job; nothing where it lives on.
-fn died(mut start: Start, order: Order, (power_fails, deadly): (Duration, &Deadly)) -> Option<Start> {
-    let (mut groups, mut now, mut end) = (order.groups, Duration::ZERO, power_fails);
+fn died(mut start: Start, order: Order, power_fails: Duration, deadly: &Deadly) -> Option<Start> {
+    let mut groups = order.groups;
+    let mut now = Duration::ZERO;
+    let mut end = power_fails;
     while let Some(group) = groups.pop_front() {
         let next = now + start.turn_to_next(&groups);
         start.add(group.iter().filter_map(mark_of).collect());
@@ -46,12 +48,13 @@ fn died(mut start: Start, order: Order, (power_fails, deadly): (Duration, &Deadl
 /// Starts daemons over jobs none of which gets on, until one lives. Answers how many have died, and which jobs were left to a
 /// person.
 fn search(jobs: usize, deadly: &Deadly) -> (usize, BTreeSet<JobId>) {
-    let (mut last, mut left) = (Start::default(), BTreeSet::new());
+    let mut last = Start::default();
+    let mut left = BTreeSet::new();
     for deaths in 0..100 {
         let waiting = (0..jobs).map(job).filter(|job_id| !left.contains(job_id));
         let (start, order) = last.next(waiting.map(|job_id| open(job_id, 0)).collect());
         left.extend(order.left);
-        match died(start, order, (Duration::MAX, deadly)) {
+        match died(start, order, Duration::MAX, deadly) {
             Some(record) => last = record,
             None => return (deaths, left),
         }
@@ -76,7 +79,9 @@ fn deadly_jobs_are_found_however_long_they_take_to_end_the_daemon() {
             "{deaths} deaths over {deadly:?} of {jobs} jobs"
         );
     };
-    let (at_once, soon, late) = (Duration::ZERO, HOUR / 6, 20 * HOUR);
+    let at_once = Duration::ZERO;
+    let soon = HOUR / 6;
+    let late = 20 * HOUR;
     check(20, &[]);
     for after in [at_once, soon, late] {
         check(1, &[(0, after)]);
@@ -102,7 +107,7 @@ fn a_machine_that_loses_power_now_and_then_leaves_no_job_to_a_person() {
                 may_wait || order.groups.len() == 1,
                 "start {start} of {jobs} jobs"
             );
-            let record = died(record, order, (hours * HOUR, &Deadly::new()));
+            let record = died(record, order, hours * HOUR, &Deadly::new());
             last = record.expect("the power fails");
         }
     };

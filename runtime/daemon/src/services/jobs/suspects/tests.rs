@@ -53,7 +53,8 @@ fn a_job_that_makes_progress_survives_any_number_of_failovers() {
     for done in 100..200 {
         row.deaths += 1;
         assert_eq!(scene(1, 1).treatment(&row, done), Treatment::Run);
-        (row.deaths, row.progress) = (deaths(&row, done), done);
+        row.deaths = deaths(&row, done);
+        row.progress = done;
     }
 }
 

@@ -41,7 +41,8 @@ impl OpenCalls {
                 rows_max: PAGE_ROWS,
                 ..CallFilter::default()
             };
-            let (mut named, mut count) = (Vec::new(), 0);
+            let mut named = Vec::new();
+            let mut count = 0;
             loop {
                 let page = job.calls(filter.clone()).await?;
                 count += page.len();
@@ -50,7 +51,8 @@ impl OpenCalls {
                 let Some(last) = page.last().filter(|_| page.len() == PAGE_ROWS) else {
                     break;
                 };
-                let (job_id, position) = (last.job_id, last.position);
+                let job_id = last.job_id;
+                let position = last.position;
                 filter.after = Some(CallCursor { job_id, position });
             }
             let more = count - named.len();
@@ -96,7 +98,8 @@ fn reason(call: &CallRow) -> Reason {
         || "the default policy".to_owned(),
         |rule| format!("rule `{rule}`"),
     );
-    let (given, quorum) = (approved_by.len(), terms.quorum);
+    let given = approved_by.len();
+    let quorum = terms.quorum;
     Reason {
         kind: Kind::Approval,
         text: format!("a call of {name} is waiting for approval ({given} of {quorum}) under {rule}{detail}"),

@@ -485,7 +485,8 @@ impl Facts {
 
     /// What requests to models wait for at their providers, and for money; and how many do.
     fn of_requests(&self, requests: &[Request]) -> (Vec<Reason>, u64) {
-        let (mut reasons, mut waiting) = (Vec::new(), 0);
+        let mut reasons = Vec::new();
+        let mut waiting = 0;
         let mut tell = |kind: Kind, why: String, held: &[&Request]| {
             waiting += held.len() as u64;
             let count = counted(held.len() as u64, "request");
@@ -580,11 +581,13 @@ impl Facts {
 
     /// The limit of the job itself, where tasks wait for nothing else.
     fn of_workers(&self) -> Option<Reason> {
-        let (ready, most) = (self.tasks.ready(&self.plan), self.workers_max);
+        let ready = self.tasks.ready(&self.plan);
+        let most = self.workers_max;
         if ready == 0 || self.tasks.running < most {
             return None;
         }
-        let (most, count) = (counted(most, "agent"), counted(ready, "task"));
+        let most = counted(most, "agent");
+        let count = counted(ready, "task");
         Some(Reason {
             remedy: Some("for future jobs, raise `work.workers_max` in the job file".to_owned()),
             ..told(

@@ -28,7 +28,8 @@ impl Issuer {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
         let address = format!("http://{}", listener.local_addr().expect("it has an address"));
         let asked = Arc::new(AtomicUsize::new(0));
-        let (own, count) = (address.clone(), Arc::clone(&asked));
+        let own = address.clone();
+        let count = Arc::clone(&asked);
         let mut serving = JoinSet::new();
         serving.spawn(async move {
             loop {
@@ -81,7 +82,8 @@ async fn opened(folder: &Path) -> Keys {
 #[tokio::test]
 async fn a_token_that_cannot_be_checked_now_may_come_again() {
     let issuer = Issuer::start().await;
-    let (config, token) = (issuer.config(), issuer.token("one"));
+    let config = issuer.config();
+    let token = issuer.token("one");
     drop(issuer);
     let folder = tempfile::tempdir().expect("a folder");
     let keys = opened(folder.path()).await;

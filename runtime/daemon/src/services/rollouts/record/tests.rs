@@ -15,8 +15,10 @@ fn a_stored_row_still_opens_and_a_withdrawn_version_teaches_under_a_new_key() {
         (RolloutState::RolledBack, 6, 1)
     );
 
-    let (subject, version) = (Subject::of_row("/old").expect("a name"), record.candidate());
-    let (withdrawn, next) = (record.withdrawn_keys(&subject), record.key(&subject, version));
+    let subject = Subject::of_row("/old").expect("a name");
+    let version = record.candidate();
+    let withdrawn = record.withdrawn_keys(&subject);
+    let next = record.key(&subject, version);
     assert!(withdrawn.len() == 1 && withdrawn[0] != next);
     record.withdraw(version);
     assert_eq!(record.withdrawn_keys(&subject), [withdrawn[0], next]);

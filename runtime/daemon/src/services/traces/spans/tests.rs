@@ -103,7 +103,8 @@ fn called_tool() -> StepKind {
 }
 
 fn succeeded() -> Vec<JobEvent> {
-    let (task_id, output) = (task_id(), None);
+    let task_id = task_id();
+    let output = None;
     let task = JobEvent::TaskSucceeded {
         task_id,
         output,
@@ -145,7 +146,8 @@ fn killed_once() -> Vec<(u64, Vec<JobEvent>)> {
 
 #[test]
 fn a_parked_task_is_one_span_and_a_compensation_has_its_own() {
-    let (task_id, undo) = (task_id(), TaskId::derive(job_id(), "#undo", None));
+    let task_id = task_id();
+    let undo = TaskId::derive(job_id(), "#undo", None);
     let then = Box::new(DeferredEnd {
         status: JobStatus::Succeeded,
         reason: None,
@@ -213,7 +215,8 @@ fn a_journal_is_one_tree_with_its_times_and_its_tokens() {
             )
         })
         .collect();
-    let (agent, job) = ("invoke_agent finder", "invoke_workflow ants");
+    let agent = "invoke_agent finder";
+    let job = "invoke_workflow ants";
     assert_eq!(
         told,
         [
@@ -246,7 +249,8 @@ fn a_journal_is_one_tree_with_its_times_and_its_tokens() {
 
 #[test]
 fn each_request_without_an_answer_is_a_failed_span_and_one_that_never_went_out_is_none() {
-    let (task_id, step_id) = (task_id(), StepId::derive(task_id(), 0));
+    let task_id = task_id();
+    let step_id = StepId::derive(task_id, 0);
     let asked = || JobEvent::StepAsked { task_id, step_id };
     let released = || JobEvent::BudgetReleased { task_id, step_id };
     let frames = vec![

@@ -16,11 +16,9 @@ fn at(text: &str) -> Timestamp {
 
 /// Returns the instants of three days in Berlin. The row is reloaded each minute, and the daemon is down during `down`.
 fn fired(cron: &str, from: &str, down: std::ops::Range<Timestamp>) -> Vec<String> {
-    let (schedule, mut row, mut instants) = (
-        Schedule::new(cron, "Europe/Berlin").expect("valid test data"),
-        b"{}".to_vec(),
-        Vec::new(),
-    );
+    let schedule = Schedule::new(cron, "Europe/Berlin").expect("valid test data");
+    let mut row = b"{}".to_vec();
+    let mut instants = Vec::new();
     let minutes = (0..3 * 24 * 60).map(|minute| Timestamp(at(from).0 + minute * MINUTE + 300));
     for now in minutes.filter(|now| !down.contains(now)) {
         let mut table: Timetable = serde_json::from_slice(&row).expect("valid test data");
@@ -44,7 +42,8 @@ fn a_time_in_the_missing_hour_runs_after_the_gap() {
 
 #[test]
 fn a_time_in_the_repeated_hour_runs_once_wherever_a_restart_falls() {
-    let (from, change) = ("2027-10-30T00:00Z", at("2027-10-31T00:00Z").0);
+    let from = "2027-10-30T00:00Z";
+    let change = at("2027-10-31T00:00Z").0;
     for (stop, start) in [(0, 0), (20, 40), (20, 70), (20, 100), (31, 70), (31, 90)] {
         let down = Timestamp(change + stop * MINUTE)..Timestamp(change + start * MINUTE);
         assert_eq!(
@@ -79,10 +78,8 @@ fn overlapping_instants_are_skipped_or_queued() {
 
 #[test]
 fn a_new_expression_or_an_earlier_clock_fires_nothing() {
-    let (mut table, hourly) = (
-        Timetable::default(),
-        Schedule::new("0 * * * *", "UTC").expect("valid test data"),
-    );
+    let mut table = Timetable::default();
+    let hourly = Schedule::new("0 * * * *", "UTC").expect("valid test data");
     table.advance(
         &Schedule::new("0 0 1 1 *", "UTC").expect("valid test data"),
         Overlap::Skip,

@@ -10,7 +10,8 @@ fn at(seconds: u64) -> (Duration, Timestamp) {
 
 #[test]
 fn it_trails_by_a_margin_of_unbroken_scans() {
-    let (mut scans, mut cursor) = (Scans::default(), Cursor::default());
+    let mut scans = Scans::default();
+    let mut cursor = Cursor::default();
     cursor.add_handled(at(5).1, 1);
     cursor.add_handled(at(30).1, 2);
     (1..=70).for_each(|second| scans.succeeded(at(second), &mut cursor));

@@ -11,10 +11,12 @@ fn retries_back_off_and_end() {
         first_at: Timestamp(0),
     };
     assert_eq!(delivery.next_attempt(Timestamp(0), 30), Some(Timestamp(30_000)));
-    let (mut now, mut waits) = (Timestamp(0), Vec::new());
+    let mut now = Timestamp(0);
+    let mut waits = Vec::new();
     while let Some(due) = delivery.next_attempt(now, 0) {
         waits.push((due.0 - now.0) / 1000);
-        (now, delivery.attempts) = (due, delivery.attempts + 1);
+        now = due;
+        delivery.attempts = delivery.attempts + 1;
     }
     assert_eq!(
         (&waits[..3], waits.last(), now.0 / 3_600_000),

@@ -14,7 +14,8 @@ fn stop_words_are_dropped_and_the_others_stemmed() {
 
 #[test]
 fn a_word_above_the_bound_is_not_indexed() {
-    let (longest, longer) = ("x".repeat(WORD_BYTES_MAX), "x".repeat(WORD_BYTES_MAX + 1));
+    let longest = "x".repeat(WORD_BYTES_MAX);
+    let longer = "x".repeat(WORD_BYTES_MAX + 1);
     assert_eq!((words(&longest).len(), words(&longer).len()), (1, 0));
     assert!(terms(&longer, &[]).is_empty());
     // A name in two parts counts as a whole, too, where that is short enough.

@@ -26,7 +26,8 @@ fn write(replica: &mut Replica, number: u8, seq: u32) {
         total: seq,
         ..Cell::default()
     };
-    let (origin, key) = (ORIGIN, key(number));
+    let origin = ORIGIN;
+    let key = key(number);
     replica.write(Fact::Cell { origin, key, cell }, 0);
 }
 

@@ -24,7 +24,8 @@ fn a_stream_above_the_bound_gets_no_number() {
 
 #[test]
 fn idle_streams_are_made_up_to_their_bound_and_forgotten_above_it() {
-    let (seen, later) = (1, 2);
+    let seen = 1;
+    let later = 2;
     let mut logs = Logs::default();
     for number in 0..IDLE_STREAMS_MAX {
         assert!(logs.find_or_idle(stream(number), seen).is_some(), "{number}");

@@ -39,7 +39,8 @@ fn fact(node: u64, seq: u64, other: Other) -> Fact {
 
 #[test]
 fn the_larger_stamp_wins_whatever_comes_first() {
-    let (old, new) = (fact(1, 1, other(1, b"old")), fact(1, 2, other(1, b"new")));
+    let old = fact(1, 1, other(1, b"old"));
+    let new = fact(1, 2, other(1, b"new"));
     let mut replicas = [Replica::default(), Replica::default()];
     assert_eq!(replicas[0].merge(&old, NOW), Merged::News);
     assert_eq!(replicas[0].merge(&new, NOW), Merged::News);
@@ -88,7 +89,8 @@ fn entries_are_apart_by_kind_by_signal_by_key_and_by_origin() {
 
 #[test]
 fn two_values_under_one_stamp_are_a_lie_and_end_alike() {
-    let (one, two) = (fact(1, 1, other(1, b"one")), fact(1, 1, other(1, b"another")));
+    let one = fact(1, 1, other(1, b"one"));
+    let two = fact(1, 1, other(1, b"another"));
     let mut replicas = [Replica::default(), Replica::default()];
     replicas[0].merge(&one, NOW);
     assert_eq!(replicas[0].merge(&two, NOW), Merged::Equivocation);

@@ -214,12 +214,12 @@ fn retention_leaves_an_anchor_and_the_same_head() {
 #[test]
 fn migration_chains_the_entries_of_format_2() {
     let log = Log::unchained();
-    let before = list(&log.conn, None, (None, 9));
+    let before = list(&log.conn, None, None, 9);
     let report = log.report();
     assert_eq!((report.entries, report.head, report.flaws), (7, None, Vec::new()));
     log.open();
     assert_eq!(log.report(), Log::chained().report());
-    assert_eq!(list(&log.conn, None, (None, 9)), before);
+    assert_eq!(list(&log.conn, None, None, 9), before);
 }
 
 #[test]
@@ -231,7 +231,7 @@ fn migration_accepts_gaps_and_keeps_damage() {
     log.open();
     log.append(Some("web"), 80);
     assert_eq!(log.report().flaws, damaged);
-    let listed = list(&log.conn, None, (Some(5), 1)).expect("a read");
+    let listed = list(&log.conn, None, Some(5), 1).expect("a read");
     assert_eq!(listed[0].outcome, "this entry is damaged");
 }
 

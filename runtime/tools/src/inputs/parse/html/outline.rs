@@ -179,7 +179,8 @@ impl<'a> Outline<'a> {
     }
 
     fn says_little(&self) -> bool {
-        let (mut seen, mut kept_back) = (0, 0);
+        let mut seen = 0;
+        let mut kept_back = 0;
         for item in self.items.iter().filter(|item| matches!(item.kind, Kind::Text)) {
             let letters = || {
                 self.text[item.range.0..item.range.1]

@@ -45,13 +45,17 @@ impl Survey {
     /// Surveys the items that follow a row's start tag, up to the end of the row.
     fn of(items: &[Item], outline: &Outline<'_>) -> Self {
         let mut survey = Self::default();
-        let (mut is_header, mut bytes, mut is_parted) = (false, 0, false);
+        let mut is_header = false;
+        let mut bytes = 0;
+        let mut is_parted = false;
         for item in items {
             match &item.kind {
                 Kind::Open(name) if &**name == "table" => return survey.holding(Holds::Page),
                 Kind::Open(name) | Kind::Close(name) if ends_row(name) => break,
                 Kind::Open(name) if is_cell(name) => {
-                    (is_header, bytes, is_parted) = (&**name == "th", 0, false);
+                    is_header = &**name == "th";
+                    bytes = 0;
+                    is_parted = false;
                     survey.cells += 1;
                     survey.header_cells += usize::from(is_header);
                 }

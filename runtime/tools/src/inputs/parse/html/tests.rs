@@ -215,7 +215,8 @@ fn work_grows_with_the_page_and_nesting_is_bounded() {
         "<select><option>",
     ];
     for repeated in hostile {
-        let (once, twice) = (work(repeated, 3_000), work(repeated, 6_000));
+        let once = work(repeated, 3_000);
+        let twice = work(repeated, 6_000);
         assert!(twice * 2 <= once * 5, "{repeated}: {once}, then {twice}");
         let bytes = (repeated.len() * 6_000) as u64;
         assert!(twice <= 60 * bytes, "{repeated}: {twice} for {bytes} bytes");

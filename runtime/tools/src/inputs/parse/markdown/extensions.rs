@@ -51,9 +51,12 @@ pub(super) fn rewrite(text: &str, open: Open) -> Rewritten<'_> {
         indented,
         starts_block: open.columns.is_none(),
     };
-    let (mut fence, mut next, mut is_module) = (None, indented, false);
+    let mut fence = None;
+    let mut next = indented;
+    let mut is_module = false;
     for (start, line) in lines::of(text) {
-        let (line, content) = (line.trim_end(), line.trim());
+        let content = line.trim();
+        let line = line.trim_end();
         if let Some(marker) = fence {
             fence = fence.filter(|_| !closes(content.trim_start_matches(['>', ' ']), marker));
             rewriter.starts_block = true;
@@ -107,7 +110,8 @@ impl Rewriter<'_> {
 
     /// Rewrites a line outside of fences.
     fn line(&mut self, indent: Range<usize>, content: &str) {
-        let (start, end) = (indent.end, indent.end + content.len());
+        let start = indent.end;
+        let end = indent.end + content.len();
         let is_tag = self.indented == Indented::Prose && is_component(content);
         if content.is_empty()
             || is_tag

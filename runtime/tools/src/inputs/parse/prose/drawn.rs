@@ -35,7 +35,8 @@ pub(in crate::inputs) struct Table {
 
 /// Returns the table that starts in the first line.
 pub(super) fn opening(lines: &[Line<'_>]) -> Option<Opening> {
-    let (first, second) = (lines[0].1, lines.get(1)?.1);
+    let first = lines[0].1;
+    let second = lines.get(1)?.1;
     let is_framed = lines::is_rule(first);
     let (rule, row) = if is_framed {
         (first, second)

@@ -72,7 +72,8 @@ impl<'a> Cells<'a> {
 
     /// Returns the position of the quotation mark that closes a cell whose content starts at `from`.
     fn closing_quote(&self, from: usize) -> Option<usize> {
-        let (mut at, mut strays) = (from, 0_usize);
+        let mut at = from;
+        let mut strays = 0_usize;
         while let Some(byte) = self.bytes.get(at) {
             match byte {
                 b'\\' if self.is_quote(at + 1) && self.is_escaped(at + 1) => at += 1,
@@ -94,7 +95,8 @@ impl Iterator for Cells<'_> {
     type Item = Cell;
 
     fn next(&mut self) -> Option<Cell> {
-        let (start, length) = (self.next.take()?, self.bytes.len());
+        let start = self.next.take()?;
+        let length = self.bytes.len();
         let first = self.after_padding(start);
         let opened = if std::mem::take(&mut self.edges.starts_quoted) {
             Some(start)

@@ -98,7 +98,7 @@ async fn read_with(pages: &Pages, url: &str, hosts: &[String]) -> Result<String,
         form: false,
     };
     let vault = Arc::new(Token) as Arc<dyn Vault>;
-    pages.read(&page, (&json!({}), Some(SPAN)), &vault).await
+    pages.read(&page, &json!({}), Some(SPAN), &vault).await
 }
 
 /// Two servers of this machine, of which a tool may ask the first, or both.

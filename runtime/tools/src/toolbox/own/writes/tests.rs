@@ -208,7 +208,8 @@ impl Server {
     }
 
     async fn during<T>(&self, work: impl Future<Output = T>) -> T {
-        let (mut work, mut open) = (std::pin::pin!(work), FuturesUnordered::new());
+        let mut work = std::pin::pin!(work);
+        let mut open = FuturesUnordered::new();
         loop {
             tokio::select! {
                 output = &mut work => return output,
@@ -291,7 +292,8 @@ async fn a_write_is_done_whatever_its_body() {
     assert!(
         long.starts_with("done: xxx") && long.ends_with("too long to keep]") && long.len() < RESULT_BYTES_MAX
     );
-    let (start, half) = ("x".repeat(5000), &TOKEN[..10]);
+    let start = "x".repeat(5000);
+    let half = &TOKEN[..10];
     let broken = sent(format!(
         "HTTP/1.1 200 OK\r\nContent-Length: 9999\r\n\r\n{start}{half}<close>"
     ))
@@ -331,7 +333,8 @@ async fn each_send_has_the_key_the_unused_arguments_and_its_own_connection() {
         [rig.send().await, rig.with(WriteStep::Send, &args).await]
     };
     assert_eq!(server.during(sending).await, ["done: {}", "done: {}"]);
-    let (requests, key) = (server.requests(), rig.context.call_id);
+    let requests = server.requests();
+    let key = rig.context.call_id;
     assert!(
         requests[0].starts_with(&format!("DELETE /orders/7?key={key} ")),
         "{requests:?}"

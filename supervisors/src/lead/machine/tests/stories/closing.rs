@@ -191,13 +191,11 @@ fn a_cancel_is_not_lost_while_a_partial_result_is_composed() {
         node("answer", NodeKind::Agent, &[]),
     ]));
     post(&mut told, "done");
-    let (from, amount) = (
-        worker("answer"),
-        Amount {
-            steps: 2,
-            ..Amount::ZERO
-        },
-    );
+    let from = worker("answer");
+    let amount = Amount {
+        steps: 2,
+        ..Amount::ZERO
+    };
     let step_id = StepId::derive(from.task_id, 0);
     told.report(
         from,
@@ -227,7 +225,8 @@ fn draining() -> Told {
         node("answer", NodeKind::Agent, &[]),
         node("after", NodeKind::Agent, &["answer"]),
     ]));
-    let (from, amount) = (worker("answer"), ONE_STEP);
+    let from = worker("answer");
+    let amount = ONE_STEP;
     let step_id = StepId::derive(from.task_id, 0);
     told.report(
         from,
@@ -250,7 +249,8 @@ fn stops_agents(told: &Told) -> bool {
 fn a_job_that_drains_records_the_answer_that_is_on_its_way_and_takes_no_new_step() {
     let mut told = draining();
     let from = worker("answer");
-    let ((step, body), next_id) = (taken(from, ONE_STEP), StepId::derive(from.task_id, 1));
+    let (step, body) = taken(from, ONE_STEP);
+    let next_id = StepId::derive(from.task_id, 1);
     let answered = AgentEvent::StepTaken {
         step: Box::new(step),
         bodies: vec![body],

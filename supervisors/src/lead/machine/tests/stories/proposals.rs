@@ -77,8 +77,10 @@ fn base(told: &Told, node: &str) -> Option<Digest> {
 
 fn version(
     owner: &str,
-    (number, parent): (u32, Option<&str>),
-    (body, change): (&Blob, Option<Change>),
+    number: u32,
+    parent: Option<&str>,
+    body: &Blob,
+    change: Option<Change>,
 ) -> Arc<ArtifactVersion> {
     let owner = worker(owner).task_id;
     Arc::new(ArtifactVersion {
@@ -107,7 +109,7 @@ fn post(told: &mut Told, node: &str, text: &str) {
     let body = Blob::new(text.as_bytes().to_vec());
     let number = plan.round + 1;
     let news = AgentEvent::Posted {
-        version: version(node, (number, None), (&body, change)),
+        version: version(node, number, None, &body, change),
         body,
         lessons: Vec::new(),
     };
@@ -126,7 +128,7 @@ fn review(node: &str, merged_with: &str, violations: Vec<Violation>) -> Review {
 }
 
 /// The critic of a node has merged its proposal with this version, which makes that text.
-fn merged(told: &Told, node: &str, (number, parent, text): (u32, &str, &str)) -> LeadInput {
+fn merged(told: &Told, node: &str, number: u32, parent: &str, text: &str) -> LeadInput {
     let by = worker(node).task_id;
     let change = Change {
         owner: worker("write").task_id,
@@ -136,7 +138,7 @@ fn merged(told: &Told, node: &str, (number, parent, text): (u32, &str, &str)) ->
     let body = Blob::new(text.as_bytes().to_vec());
     let merged = Merged {
         review: review(node, parent, Vec::new()),
-        version: version("write", (number, Some(parent)), (&body, Some(change))),
+        version: version("write", number, Some(parent), &body, Some(change)),
         body,
     };
     let from = newest(told, node).key;
@@ -152,14 +154,14 @@ fn both_changes_come_through_and_the_next_node_sees_them_once() {
         assert_eq!(base(&told, node), Some(digest("a")));
         post(&mut told, node, node);
     }
-    let first = merged(&told, "left", (2, "a", "ab"));
+    let first = merged(&told, "left", 2, "a", "ab");
     told.hear(first);
     // The critic did not know of that one: it looks again, and nothing is on record of what it said.
     let events = told.events.len();
-    let late = merged(&told, "right", (2, "a", "ac"));
+    let late = merged(&told, "right", 2, "a", "ac");
     told.hear(late);
     assert_eq!(told.events.len(), events);
-    let second = merged(&told, "right", (3, "ab", "abc"));
+    let second = merged(&told, "right", 3, "ab", "abc");
     told.hear(second);
     let AgentTask::Work(task) = &newest(&told, "read").task else {
         panic!("it works");
@@ -176,7 +178,7 @@ fn both_changes_come_through_and_the_next_node_sees_them_once() {
 fn a_merge_is_recorded_with_the_end_of_its_task() {
     let mut told = edited();
     post(&mut told, "left", "ab");
-    let input = merged(&told, "left", (2, "a", "ab"));
+    let input = merged(&told, "left", 2, "a", "ab");
     let mut out = Vec::new();
     told.lead.step(Cx::default(), input, &mut out);
     let frames = out.iter().filter_map(|step| match step {
@@ -197,7 +199,7 @@ fn a_merge_is_recorded_with_the_end_of_its_task() {
 fn an_agent_that_is_started_anew_begins_with_the_same_version() {
     let mut told = edited();
     post(&mut told, "left", "ab");
-    let input = merged(&told, "left", (2, "a", "ab"));
+    let input = merged(&told, "left", 2, "a", "ab");
     told.hear(input);
     let resumed = over(&told.events);
     assert_eq!(base(&resumed, "right"), Some(digest("a")));
@@ -209,7 +211,7 @@ fn a_refused_proposal_begins_with_what_it_was_held_against() {
     for node in ["left", "right"] {
         post(&mut told, node, node);
     }
-    let input = merged(&told, "left", (2, "a", "ab"));
+    let input = merged(&told, "left", 2, "a", "ab");
     told.hear(input);
     let conflict = Violation {
         reason: ReasonCode::MergeConflict,
@@ -231,7 +233,7 @@ fn nothing_is_merged_into_what_is_written_anew() {
         task_id: write,
         item: None,
     });
-    let input = merged(&told, "left", (2, "a", "ab"));
+    let input = merged(&told, "left", 2, "a", "ab");
     told.hear(input);
     let reviews = &told.lead.job().tasks[&worker("left").task_id].reviews;
     let reasons = reviews.iter().flat_map(|review| &review.violations);

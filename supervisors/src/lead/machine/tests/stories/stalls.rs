@@ -75,7 +75,8 @@ fn a_task_fails_after_its_last_attempt() {
     let mut told = begun();
     told.report(attempt(1), stalled());
     // A crash is one of its attempts as well.
-    let (agent, detail) = (attempt(2), "it is gone".to_owned());
+    let agent = attempt(2);
+    let detail = "it is gone".to_owned();
     told.hear(LeadInput::Crashed { agent, detail });
     let task_id = agent.task_id;
     told.hear(LeadInput::BackoffOver { task_id });

@@ -29,7 +29,8 @@ fn a_node_claims_its_share_then_everything_and_then_backs_off() {
 
 #[test]
 fn a_free_slot_lifts_the_backoff() {
-    let (mut pace, late) = (Pace::default(), Duration::from_secs(10));
+    let mut pace = Pace::default();
+    let late = Duration::from_secs(10);
     for now in [Duration::ZERO, late] {
         assert!(pace.portion(now, &nodes(2)).is_some());
     }

@@ -9,7 +9,8 @@ use crate::services::jobs::why::explain;
 
 #[tokio::test]
 async fn the_first_approvals_are_named_and_the_rest_are_counted() {
-    let (folder, job_id) = (tempfile::tempdir().expect("a folder"), JobId::new(1, 1));
+    let folder = tempfile::tempdir().expect("a folder");
+    let job_id = JobId::new(1, 1);
     let mut journal = Journal::new(job_id, "shop");
     for _ in 0..NAMED_MAX + 2 {
         journal.write(CallState::Waiting, &json!({}), "");
@@ -30,7 +31,8 @@ async fn the_first_approvals_are_named_and_the_rest_are_counted() {
 
 #[tokio::test]
 async fn a_job_that_has_ended_names_its_effects_in_doubt() {
-    let (folder, job_id) = (tempfile::tempdir().expect("a folder"), JobId::new(1, 1));
+    let folder = tempfile::tempdir().expect("a folder");
+    let job_id = JobId::new(1, 1);
     let mut journal = Journal::new(job_id, "shop");
     let call_id = journal.write(CallState::InDoubt, &json!({}), "");
     journal.cancel();

@@ -219,7 +219,8 @@ fn a_job_that_has_ended_says_how() {
 
 #[test]
 fn a_job_that_has_paused_over_a_provider_names_the_command_for_all_such_jobs() {
-    let (provider, detail) = ("cloud".to_owned(), "HTTP 500".to_owned());
+    let provider = "cloud".to_owned();
+    let detail = "HTTP 500".to_owned();
     for error in [
         ModelError::KeyRefused {
             provider: provider.clone(),

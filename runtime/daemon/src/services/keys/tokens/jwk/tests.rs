@@ -34,7 +34,8 @@ fn a_modulus_is_the_same_number_in_every_encoding() {
 
 #[test]
 fn coordinates_get_the_length_of_their_curve() {
-    let (x, y) = ([7; 31], [&[0], &[0x90; 32][..]].concat());
+    let x = [7; 31];
+    let y = [&[0], &[0x90; 32][..]].concat();
     let jwk = json!({ "kty": "EC", "crv": "P-256", "x": encoded(x), "y": encoded(&y) });
     assert_eq!(material(&jwk), [[&[UNCOMPRESSED, 0], &x[..], &y[1..]].concat()]);
     assert_eq!(padded(&[1; 33], 32), None);

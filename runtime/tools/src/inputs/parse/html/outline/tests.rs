@@ -60,7 +60,8 @@ fn names_take_no_room_of_their_own_and_stay_apart() {
         ["P", "my-ant", "blockQuote", "superscript"].map(name),
         ["p", "my-ant", "blockquote", "sup"]
     );
-    let (one, other) = (name("my-own-ant"), name("my-own-bee"));
+    let one = name("my-own-ant");
+    let other = name("my-own-bee");
     assert!(one != other && one.len() <= SHORT_BYTES, "{one} and {other}");
 }
 

@@ -329,7 +329,8 @@ fn every_spelling_of_a_listed_name_is_left_to_the_resolver() {
 async fn the_canary_hears_what_is_listed() {
     let canary = Canary::new();
     let host = format!("127.0.0.1:{}", canary.port());
-    let (url, hosts) = (format!("http://{host}/"), [host]);
+    let url = format!("http://{host}/");
+    let hosts = [host];
     let hearing = async {
         while !canary.has_heard() {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -343,8 +344,10 @@ async fn the_canary_hears_what_is_listed() {
 
 #[tokio::test]
 async fn no_url_gets_past_the_list() {
-    let (canary, home) = (Canary::new(), Home::start().await);
-    let (pages, hosts) = (Pages::new(Arc::new(Local)), home.hosts());
+    let canary = Canary::new();
+    let home = Home::start().await;
+    let pages = Pages::new(Arc::new(Local));
+    let hosts = home.hosts();
     for trick in TO_CANARY {
         let url = canary.fill(trick, &hosts[0]);
         let told = tokio::time::timeout(PATIENCE, read_with(&pages, &url, &hosts)).await;
@@ -354,8 +357,10 @@ async fn no_url_gets_past_the_list() {
 
 #[tokio::test]
 async fn no_page_leads_past_the_list() {
-    let (canary, mut home) = (Canary::new(), Home::start().await);
-    let (pages, own) = (Pages::new(Arc::new(Local)), home.hosts()[0].clone());
+    let canary = Canary::new();
+    let mut home = Home::start().await;
+    let pages = Pages::new(Arc::new(Local));
+    let own = home.hosts()[0].clone();
     let tricks: Vec<String> = TO_CANARY
         .iter()
         .chain(&RELATIVE)
@@ -379,7 +384,8 @@ async fn no_page_leads_past_the_list() {
 /// Browsers would go there, or fetch what is named.
 #[tokio::test]
 async fn what_a_page_says_leads_nowhere() {
-    let (canary, mut home) = (Canary::new(), Home::start().await);
+    let canary = Canary::new();
+    let mut home = Home::start().await;
     let pages = Pages::new(Arc::new(Local));
     let there = canary.fill("http://127.0.0.1:PORT/", "");
     let authority = canary.fill("127.0.0.1:PORT", "");
@@ -464,7 +470,8 @@ async fn of_the_addresses_of_a_name_only_the_public_ones_are_asked() {
 /// Behind one address, servers choose by this header which site is meant.
 #[tokio::test]
 async fn no_header_says_who_is_asked() {
-    let (canary, pages) = (Canary::new(), Pages::default());
+    let canary = Canary::new();
+    let pages = Pages::default();
     let host = canary.fill("127.0.0.1:PORT", "");
     for name in [
         "Host",
@@ -481,6 +488,6 @@ async fn no_header_says_who_is_asked() {
             form: false,
         };
         let vault = Arc::new(Token) as Arc<dyn Vault>;
-        canary.check(name, &pages.read(&page, (&json!({}), None), &vault).await);
+        canary.check(name, &pages.read(&page, &json!({}), None, &vault).await);
     }
 }
