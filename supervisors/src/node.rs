@@ -317,9 +317,7 @@ impl Node {
             bundles.of_new(spec).await?
         };
         let spec = draft::apply(spec, bundle.roles.bundle(), &*self.arguments.policy, is_fork)?;
-        let spec = planner::with_defaults(spec, bundle.roles.bundle());
-        let spec = planner::with_rows_plan(spec, bundle.roles.bundle())?;
-        planner::validate_spec(&spec, &bundle.roles)?;
+        let spec = prepare(spec, &bundle.roles)?;
         let (spec, bundle, choices) = if is_kept {
             (spec, bundle, Vec::new())
         } else {
@@ -396,9 +394,7 @@ impl Node {
     pub async fn forecast(&self, spec: JobSpec) -> Result<Forecast, UserError> {
         let (mut spec, bundle) = self.services.ports.bundles.of_new(Arc::new(spec)).await?;
         rows::forget_table(&mut spec);
-        let spec = planner::with_defaults(spec, bundle.roles.bundle());
-        let spec = planner::with_rows_plan(spec, bundle.roles.bundle())?;
-        planner::validate_spec(&spec, &bundle.roles)?;
+        let spec = prepare(spec, &bundle.roles)?;
         let (spec, bundle, choices) = Box::pin(self.choose(spec, bundle)).await?;
         let spec = self.with_fitting_chunks(spec, &bundle.roles);
         let sources = self.open(&spec, Listing::Spared).await?;
@@ -841,6 +837,14 @@ fn crashed() -> JobEnd {
     JobEnd::broken(defect(
         "the job's lead crashed repeatedly; the job can be resumed",
     ))
+}
+
+/// Fills in a job's defaults and the plan for its table, and validates the result.
+fn prepare(spec: Arc<JobSpec>, roles: &Roles) -> Result<Arc<JobSpec>, UserError> {
+    let spec = planner::with_defaults(spec, roles.bundle());
+    let spec = planner::with_rows_plan(spec, roles.bundle())?;
+    planner::validate_spec(&spec, roles)?;
+    Ok(spec)
 }
 
 /// What is said of a job whose node went away first.

@@ -17,7 +17,7 @@ use anthill_store::encode_events;
 use anthill_store::journal::Verdict;
 use anthill_supervisors::lead::budgeted_job::BudgetedJob;
 use anthill_supervisors::lead::machine::{
-    AgentPlan, Cx, JobRequest, Lead, LeadBugs, LeadInput, LeadStep, Listed, PersonAnswer,
+    AgentPlan, Cx, JobRequest, Lead, LeadBugs, LeadInput, LeadStep, Listed, PersonAnswer, RunStart,
 };
 
 use crate::checks::{Breach, Promise, ensure};
@@ -300,7 +300,7 @@ impl Sim {
         self.leads_begun += 1;
         self.nodes[node].state = NodeState::Leading(no);
         let node_id = self.nodes[node].id;
-        let begin = LeadInput::Begin {
+        let begin = LeadInput::Begin(RunStart {
             node_id,
             epoch,
             spec,
@@ -308,7 +308,7 @@ impl Sim {
             topup,
             invalid,
             request: answer.map(JobRequest::Answer),
-        };
+        });
         self.feed(no, begin)
     }
 

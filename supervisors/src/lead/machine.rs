@@ -17,8 +17,8 @@ use anthill_bundle::roles::Roles;
 use anthill_contracts::codes;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::{ModelName, NodeId, TaskId, ToolCallId};
-use anthill_contracts::job::budget::Limits;
+use anthill_contracts::id::{ModelName, TaskId};
+
 use anthill_contracts::job::call::DeferredEnd;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::spec::JobSpec;
@@ -27,20 +27,16 @@ use anthill_contracts::ports::policy::{NoRules, Rules};
 use anthill_contracts::ports::tool::ToolSpec;
 use changes::Owners;
 use children::ChildLinks;
-use dispatch::AfterStop;
 use ending::{Closing, LeadState};
 use ladder::Ladder;
-use learning::Holding;
 use material::Material;
 use phases::Phases;
-use plans::Repair;
-use reading::ReadingPhase;
 use record::Record;
 use reopening::Reopening;
 use rounds::Rounds;
-use sending::Sending;
 use shares::Shares;
 use standing::{NodePhase, Standing};
+use substates::{EffectState, InputState, LearningState, PlanningState, WorkspaceProgress};
 
 use super::budgeted_job::BudgetedJob;
 
@@ -103,6 +99,7 @@ mod shares;
 mod stalls;
 mod standing;
 mod steering;
+mod substates;
 mod supervision;
 mod tasks;
 mod texts;
@@ -123,7 +120,7 @@ pub use listed_text::{ListedText, LoadedText};
 pub use listing::Listed;
 pub use lookup::{Lookup, PartialResult};
 pub use material::Prices;
-pub use messages::{Cx, Invalidation, JobRequest, LeadInput, LeadStep};
+pub use messages::{Cx, Invalidation, JobRequest, LeadInput, LeadStep, RunStart};
 pub use planning::{PlanProposal, PlanRequest};
 pub use questions::PersonAnswer;
 pub use reading::{Answers, Compared, Found, QuestionDraft, Reading, Subject};
@@ -134,10 +131,6 @@ pub const FRAMES_AHEAD_MAX: usize = 2;
 
 /// The lead's machine.
 #[derive(Debug, Clone)]
-#[expect(
-    clippy::struct_excessive_bools,
-    reason = "facts that hold or do not, in any mixture"
-)]
 pub struct Lead<B = NoBugs> {
     record: Record,
     /// Who can work on the job's tasks.
@@ -147,10 +140,6 @@ pub struct Lead<B = NoBugs> {
     prices: Prices,
     /// The job's policy.
     rules: Arc<dyn Rules>,
-    /// The current write of each task that has one.
-    sends: BTreeMap<TaskId, Sending>,
-    /// What follows for agents that were ordered to stop, unless their task is parked.
-    after_stops: BTreeMap<AgentKey, AfterStop>,
     /// The time for which the timer of approvals and waiting calls is set.
     expiry_timer: Option<Timestamp>,
     /// The earliest deadline of a waiting call.
@@ -159,21 +148,17 @@ pub struct Lead<B = NoBugs> {
     leftovers: BTreeSet<TaskId>,
     /// The events that follow the submission if the job is new.
     opening: Vec<JobEvent>,
-    /// The current task of a compensation, and the write that it undoes.
-    undoing: Option<(TaskId, ToolCallId)>,
-    /// The changes to the workspace that belong to the review being handled.
-    merging: Option<Blob>,
-    /// Whether the patch of the workspace is being made.
-    is_patch_asked: bool,
-    interim_patch: workspace::InterimPatch,
     /// The job as workers of other models than its own see it.
     routed: BTreeMap<ModelName, Arc<JobSpec>>,
     /// The body of the node's output that a tool has changed last.
     newest_body: Option<Blob>,
+    planning: PlanningState,
+    inputs: InputState,
+    effects: EffectState,
+    workspace: WorkspaceProgress,
+    learning: LearningState,
     children: ChildLinks,
     supervisors: supervision::Supervisors,
-    /// The tasks whose copy of the workspace a subtask has changed since their agent opened it.
-    stale_copies: BTreeSet<TaskId>,
     /// In a child job: since when all its agents wait for the parent.
     idle_since: Option<Timestamp>,
     /// What is under way.
@@ -184,28 +169,10 @@ pub struct Lead<B = NoBugs> {
     looked_up: BTreeMap<TaskId, Option<Digest>>,
     /// Nodes that this lead has begun, by their position.
     nodes: BTreeMap<usize, NodePhase>,
-    /// What nodes look for before they begin, by their position.
-    readings: BTreeMap<usize, ReadingPhase>,
     /// Whose artifacts tasks propose to change.
     owners: Owners,
-    listed: Option<Listed>,
-    /// A listing whose extracted texts are being stored.
-    storing: Option<Listed>,
-    /// How many there are; unknown until this lead has listed them.
-    documents: Option<usize>,
-    listing_asked: bool,
-    /// Whether documents that could not be read are about to be tried again, once the inputs are listed anew.
-    retrying: bool,
     /// How often each task was begun anew in this run because its ground had changed.
     reworked: BTreeMap<TaskId, u32>,
-    proposals: u32,
-    failed_planning: Option<String>,
-    repair: Repair,
-    /// Whether the knowledge is known to hold what the job began with.
-    holding: Holding,
-    lost: u32,
-    /// Whether the knowledge was told what only the end of the job says.
-    concluded: bool,
     /// Whether agents were asked to stop: none is started any more.
     stopping: bool,
     /// Whether work was handed in since the job began to close.
@@ -229,25 +196,25 @@ impl<B: Bugs> Lead<B> {
     /// [`Lead::new`] with bugs planted.
     pub fn with_bugs(job: BudgetedJob, seq: u64, roles: Arc<Roles>, bugs: B) -> Self {
         Self {
-            proposals: u32::try_from(job.refused.len()).unwrap_or(u32::MAX),
+            planning: PlanningState {
+                rejected_plans: u32::try_from(job.refused.len()).unwrap_or(u32::MAX),
+                ..PlanningState::default()
+            },
+            inputs: InputState::default(),
+            effects: EffectState::default(),
+            workspace: WorkspaceProgress::default(),
+            learning: LearningState::default(),
             record: Record::new(job, seq),
             roles,
             tools: Arc::default(),
             prices: Prices::default(),
             rules: Arc::new(NoRules),
-            sends: BTreeMap::new(),
-            after_stops: BTreeMap::new(),
             expiry_timer: None,
             waits_due: None,
             leftovers: BTreeSet::new(),
             opening: Vec::new(),
-            undoing: None,
-            merging: None,
-            is_patch_asked: false,
-            interim_patch: workspace::InterimPatch::NotAsked,
             routed: BTreeMap::new(),
             newest_body: None,
-            stale_copies: BTreeSet::new(),
             children: ChildLinks::default(),
             supervisors: supervision::Supervisors::default(),
             idle_since: None,
@@ -255,19 +222,8 @@ impl<B: Bugs> Lead<B> {
             deferred: VecDeque::new(),
             looked_up: BTreeMap::new(),
             nodes: BTreeMap::new(),
-            readings: BTreeMap::new(),
             owners: Owners::new(),
-            listed: None,
-            storing: None,
-            documents: None,
-            listing_asked: false,
-            retrying: false,
             reworked: BTreeMap::new(),
-            failed_planning: None,
-            repair: Repair::None,
-            holding: Holding::Unasked,
-            lost: 0,
-            concluded: false,
             stopping: false,
             gets_on: false,
             unanswered_rows: BTreeMap::new(),
@@ -330,7 +286,7 @@ impl<B: Bugs> Lead<B> {
 
     /// How many documents the job may read, as far as they have been listed in this run.
     pub fn documents(&self) -> usize {
-        self.documents.unwrap_or_default()
+        self.inputs.document_count.unwrap_or_default()
     }
 
     /// How the plan and its tasks stand.
@@ -351,7 +307,7 @@ impl<B: Bugs> Lead<B> {
             tools: &self.tools,
             prices: &self.prices,
             documents: self.documents(),
-            listed: self.listed.as_ref(),
+            listed: self.inputs.listing.as_ref(),
             owners: &self.owners,
             planted: self.bugs.planted(),
         }
@@ -429,18 +385,7 @@ impl<B: Bugs> Lead<B> {
         self.record.now = cx.now;
         self.record.level = cx.level;
         match input {
-            LeadInput::Begin {
-                node_id,
-                epoch,
-                spec,
-                bundle,
-                topup,
-                invalid,
-                request,
-            } => {
-                let new = spec.map(|spec| (spec, bundle));
-                self.on_begin(node_id, epoch, new, topup, invalid, request);
-            }
+            LeadInput::Begin(start) => self.on_begin(start),
             LeadInput::Appended { seq } => self.on_appended(seq, out),
             _ if matches!(self.state, LeadState::New | LeadState::Ended) => {}
             LeadInput::Listed { listed } => self.on_listed(listed),
@@ -484,18 +429,19 @@ impl<B: Bugs> Lead<B> {
         self.record.job.check()
     }
 
-    fn on_begin(
-        &mut self,
-        node_id: NodeId,
-        epoch: u64,
-        new: Option<(Arc<JobSpec>, Vec<Blob>)>,
-        topup: Option<Limits>,
-        invalid: Option<Invalidation>,
-        request: Option<JobRequest>,
-    ) {
+    fn on_begin(&mut self, start: RunStart) {
+        let RunStart {
+            node_id,
+            epoch,
+            spec,
+            bundle,
+            topup,
+            invalid,
+            request,
+        } = start;
         assert!(self.state == LeadState::New, "a lead begins once");
         self.state = LeadState::Working;
-        if let Some((spec, bundle)) = new.filter(|_| self.record.job.spec.is_none()) {
+        if let Some(spec) = spec.filter(|_| self.record.job.spec.is_none()) {
             self.record.outbox.blobs.extend(bundle);
             self.record.emit(JobEvent::JobSubmitted { spec });
             for event in std::mem::take(&mut self.opening) {
@@ -615,15 +561,15 @@ impl<B: Bugs> Lead<B> {
     }
 
     fn use_listing(&mut self, listed: Listed) {
-        self.documents = Some(listed.documents);
-        self.listing_asked = false;
-        if std::mem::take(&mut self.retrying) && self.state == LeadState::Working {
+        self.inputs.document_count = Some(listed.documents);
+        self.inputs.is_listing_requested = false;
+        if std::mem::take(&mut self.inputs.retries_unread) && self.state == LeadState::Working {
             match self.record.job.table() {
                 Some(_) => self.retry_rows(None),
                 None => self.reopening().retry_unread(&listed.items),
             }
         }
-        self.listed = Some(listed);
+        self.inputs.listing = Some(listed);
         match self.record.job.plan {
             Some(_) => self.advance_nodes(),
             None if self.state == LeadState::Working => self.make_plan(),
@@ -654,7 +600,7 @@ impl<B: Bugs> Lead<B> {
                 }
                 self.supervise_children(cx);
                 // The result may cite a text that is not stored yet.
-                if !self.listing_asked {
+                if !self.inputs.is_listing_requested {
                     self.finish_if_complete(cx);
                 }
                 if self.state == LeadState::Working && self.record.job.compensation.is_some() {

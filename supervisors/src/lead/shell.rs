@@ -61,7 +61,7 @@ use super::fork::Parent;
 use super::journal::fold;
 use super::machine::Inheritance;
 use super::machine::{
-    AgentPlan, AgentTask, Cx, Invalidation, JobRequest, Lead, LeadInput, LeadStep, Listed, Prices,
+    AgentPlan, AgentTask, Cx, Invalidation, JobRequest, Lead, LeadInput, LeadStep, Listed, Prices, RunStart,
 };
 use super::turns;
 use crate::lead::machine::{Lookup, PartialResult, PlanProposal, PlanRequest, Reading};
@@ -425,7 +425,7 @@ impl LeadShell {
                 .myself
                 .send_message(Mail::own(LeadMessage::Broken { problem }))?);
         }
-        let input = LeadInput::Begin {
+        let input = LeadInput::Begin(RunStart {
             node_id: self.arguments.services.node_id,
             epoch,
             spec: self.arguments.spec.clone(),
@@ -433,7 +433,7 @@ impl LeadShell {
             topup: self.arguments.topup,
             invalid: self.arguments.invalid.clone(),
             request: self.arguments.request.clone(),
-        };
+        });
         Ok(self.myself.send_message(Mail::own(LeadMessage::Happened {
             input: Box::new(input),
         }))?)

@@ -17,7 +17,7 @@ use anthill_contracts::ports::store::{Append, Lease, Store};
 use super::NodeArguments;
 use crate::lead::child_link::{ChildHost, ChildLink};
 use crate::lead::journal::{append_patiently, fold};
-use crate::lead::machine::{Cx, JobRequest, Lead, LeadInput, LeadStep};
+use crate::lead::machine::{Cx, JobRequest, Lead, LeadInput, LeadStep, RunStart};
 use crate::lead::shell::tell;
 use crate::metrics;
 use crate::watch::JobEnd;
@@ -61,7 +61,7 @@ pub(super) async fn cancel(
 ) -> Result<JobEnd, UserError> {
     let lease = store.take_lease(job_id, node_id).await?;
     let mut lead = Lead::new(fold(store, job_id).await?, lease.last_seq, Roles::none());
-    let begin = LeadInput::Begin {
+    let begin = LeadInput::Begin(RunStart {
         node_id,
         epoch: lease.epoch,
         spec: None,
@@ -69,7 +69,7 @@ pub(super) async fn cancel(
         topup: None,
         invalid: None,
         request: None,
-    };
+    });
     let mut inputs = VecDeque::from([begin, LeadInput::Cancel]);
     while let Some(input) = inputs.pop_front() {
         let mut steps = Vec::new();

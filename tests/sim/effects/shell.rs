@@ -14,7 +14,7 @@ use anthill_contracts::ports::policy::Rules;
 use anthill_contracts::ports::sources::Listing;
 use anthill_store::{decode_events, encode_events};
 use anthill_supervisors::lead::machine::{
-    Cx, Invalidation, JobRequest, Lead, LeadBugs, LeadInput, LeadStep, Listed,
+    Cx, Invalidation, JobRequest, Lead, LeadBugs, LeadInput, LeadStep, Listed, RunStart,
 };
 
 use super::oracle::{PARKED, STOPPED};
@@ -79,7 +79,7 @@ impl World {
             is_stopped: false,
             killed: Vec::new(),
         });
-        self.feed(LeadInput::Begin {
+        self.feed(LeadInput::Begin(RunStart {
             node_id: NodeId::new(1, 1),
             epoch,
             spec: Some(Arc::clone(&self.scenario.spec)),
@@ -87,7 +87,7 @@ impl World {
             topup: None,
             invalid,
             request,
-        })
+        }))
     }
 
     /// Records an answer for a job without a lead, as a node does. A job that has not ended is left to be resumed.

@@ -14,7 +14,9 @@ use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::sources::Listing;
 use anthill_store::{decode_events, encode_events};
-use anthill_supervisors::lead::machine::{ChildOrder, Cx, Lead, LeadBugs, LeadInput, LeadStep, Listed};
+use anthill_supervisors::lead::machine::{
+    ChildOrder, Cx, Lead, LeadBugs, LeadInput, LeadStep, Listed, RunStart,
+};
 
 use super::agents::Agent;
 use super::oracle::Oracle;
@@ -170,7 +172,7 @@ impl World {
             Arc::clone(roles()),
             self.bugs,
         ));
-        self.feed(LeadInput::Begin {
+        self.feed(LeadInput::Begin(RunStart {
             node_id: NodeId::new(1, 1),
             epoch: self.epoch,
             spec: Some(Arc::clone(&self.spec)),
@@ -178,7 +180,7 @@ impl World {
             topup,
             invalid: None,
             request: None,
-        })
+        }))
     }
 
     fn sync(&mut self) -> Result<(), Breach> {

@@ -26,7 +26,7 @@ impl<B: Bugs> Lead<B> {
         let reviews = key.kind == AgentKind::Critic && self.reviews_while_closing();
         if self.state == LeadState::Working || reviews {
             self.release_beside(key.task_id);
-            self.stale_copies.remove(&key.task_id);
+            self.workspace.stale_copies.remove(&key.task_id);
             self.phases.enter(key.task_id, TaskPhase::Working(key));
             // Its first step waits for a reservation, which is recorded behind everything that it is started with.
             let reads_nothing = self.standing().builds_on_nothing(key.task_id)
@@ -161,7 +161,7 @@ impl<B: Bugs> Lead<B> {
     }
 
     pub(super) fn on_crashed(&mut self, cx: Cx, agent: AgentKey, detail: &str) {
-        self.after_stops.remove(&agent);
+        self.effects.after_stops.remove(&agent);
         if self.leftovers.contains(&agent.task_id) && self.phases.works(agent) {
             return self.dismiss(agent.task_id);
         }

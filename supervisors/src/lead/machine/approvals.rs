@@ -22,12 +22,12 @@ use super::{Bugs, Lead};
 impl<B: Bugs> Lead<B> {
     /// Orders an agent to stop. Unless something else follows, its task is parked when it has.
     pub(super) fn stop(&mut self, from: AgentKey, after: Option<AfterStop>) {
-        self.after_stops.extend(after.map(|after| (from, after)));
+        self.effects.after_stops.extend(after.map(|after| (from, after)));
         self.order(from, CallOrder::Stop);
     }
 
     pub(super) fn on_stopped(&mut self, from: AgentKey) {
-        match self.after_stops.remove(&from) {
+        match self.effects.after_stops.remove(&from) {
             Some(AfterStop::Fail(failure)) => self.on_failed(from, failure),
             Some(AfterStop::Hold(obstacle)) => self.on_held(from, obstacle),
             None => {

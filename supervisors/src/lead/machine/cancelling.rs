@@ -71,7 +71,7 @@ impl<B: Bugs> Lead<B> {
         if let Some(phase) = self.phases.of(task_id) {
             self.phases.leave(task_id, phase);
             if let TaskPhase::Working(key) = phase {
-                self.after_stops.remove(&key);
+                self.effects.after_stops.remove(&key);
                 self.record.hold(LeadStep::StopAgent(key));
             }
         }

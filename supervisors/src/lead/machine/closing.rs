@@ -45,15 +45,19 @@ impl<B: Bugs> Lead<B> {
             }
             return;
         }
-        let is_over = self.failed_planning.is_some() || self.standing().is_complete();
+        let is_over = self.planning.failure.is_some() || self.standing().is_complete();
         let is_over = is_over && self.record.job.children.open.is_empty();
-        if !is_over || self.retrying || !self.leftovers.is_empty() || self.record.job.compensation.is_some() {
+        if !is_over
+            || self.inputs.retries_unread
+            || !self.leftovers.is_empty()
+            || self.record.job.compensation.is_some()
+        {
             return;
         }
-        if (self.failed_planning.is_none() && self.repairs_plan()) || !self.has_concluded() {
+        if (self.planning.failure.is_none() && self.repairs_plan()) || !self.has_concluded() {
             return;
         }
-        if let Some(detail) = self.failed_planning.take() {
+        if let Some(detail) = self.planning.failure.take() {
             self.fail_job(cx, ReasonCode::PlanInvalid, detail);
             return;
         }
@@ -70,7 +74,7 @@ impl<B: Bugs> Lead<B> {
             self.record.job.compensation.is_some() || has_failed && self.compensates_on_failure()
         };
         self.standing().is_complete()
-            && self.repair != Repair::UnderWay
+            && self.planning.repair != Repair::UnderWay
             && self.record.job.children.open.is_empty()
             && !compensates()
             && !self.has_patch_work()
@@ -127,10 +131,10 @@ impl<B: Bugs> Lead<B> {
         let is_busy = self.bugs.planted().leads_while_waiting
             || !self.phases.is_empty()
             || !self.children.is_idle()
-            || self.listing_asked
-            || self.is_patch_asked
-            || self.repair == Repair::UnderWay
-            || self.readings.values().any(looks);
+            || self.inputs.is_listing_requested
+            || self.workspace.is_patch_requested
+            || self.planning.repair == Repair::UnderWay
+            || self.inputs.queries.values().any(looks);
         if self.state != LeadState::Working || is_busy || !self.is_settled() {
             return;
         }

@@ -31,7 +31,7 @@ impl<B: Bugs> Lead<B> {
 
     /// Returns the write that a task undoes, if it is the current task of a compensation.
     pub(super) fn undone_by(&self, task_id: TaskId) -> Option<&LedgerEntry> {
-        let (_, call_id) = self.undoing.filter(|(undoing, _)| *undoing == task_id)?;
+        let (_, call_id) = self.effects.undoing.filter(|(undoing, _)| *undoing == task_id)?;
         self.record.job.calls.get(call_id)
     }
 
@@ -127,10 +127,10 @@ impl<B: Bugs> Lead<B> {
             (task(earlier), entry.call_id, earlier)
         });
         let next = { undos }.find(|(task_id, _, earlier)| *earlier == 0 || !has_failed(*task_id));
-        self.undoing = next
+        self.effects.undoing = next
             .filter(|(task_id, ..)| !has_failed(*task_id))
             .map(|(task_id, call_id, _)| (task_id, call_id));
-        match self.undoing {
+        match self.effects.undoing {
             Some((task_id, _)) => self.phases.enter(task_id, TaskPhase::Queued),
             None => self.end_compensation(cx),
         }

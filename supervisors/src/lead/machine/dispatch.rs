@@ -248,7 +248,7 @@ impl<B: Bugs> Lead<B> {
             .filter(|_| ruling.decision != Decision::Deny);
         if let Some(question) = question {
             ruling.decision = Decision::Ask;
-            ruling.message = question.clone();
+            ruling.message.clone_from(question);
         }
         if is_draft && !writes && ruling.decision == Decision::Ask {
             ruling.decision = Decision::Deny;

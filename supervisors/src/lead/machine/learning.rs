@@ -52,9 +52,10 @@ const SCORE_FULL: u16 = 1000;
 pub(super) const LOST_MAX: u32 = 3;
 
 /// Whether the knowledge is known to hold what the job began with.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Holding {
     /// This lead has not asked yet.
+    #[default]
     Unasked,
     /// It has asked.
     Asked,
@@ -72,7 +73,7 @@ pub fn unreported(job: BudgetedJob, ended_at: Timestamp) -> Vec<RunReport> {
         _ => LeadState::Working,
     };
     if lead.record.job.plan.is_none() && lead.record.job.status == JobStatus::Failed {
-        lead.failed_planning = Some(lead.record.job.detail.clone());
+        lead.planning.failure = Some(lead.record.job.detail.clone());
     }
     lead.find_broken();
     let of_plan = score_of_plan(&lead);
@@ -490,7 +491,7 @@ fn score(review: &Review) -> Option<u16> {
 
 /// What a plan was worth, as far as that can be said already.
 pub(super) fn score_of_plan<B: Bugs>(lead: &Lead<B>) -> Option<u16> {
-    match &lead.failed_planning {
+    match &lead.planning.failure {
         Some(_) => score_of_planning(&lead.record.job),
         None if lead.state != LeadState::Working && !lead.standing().is_complete() => None,
         None => score_of_result(lead.standing()),

@@ -84,26 +84,30 @@ pub enum JobRequest {
     },
 }
 
+/// The parameters of one run of a job.
+#[derive(Debug, Clone)]
+pub struct RunStart {
+    /// The node that this lead runs on.
+    pub node_id: NodeId,
+    /// The fence that the store granted.
+    pub epoch: u64,
+    /// The spec of a new job; `None` where the journal has it.
+    pub spec: Option<Arc<JobSpec>>,
+    /// The body of the bundle that the spec names.
+    pub bundle: Vec<Blob>,
+    /// Limits that were raised for this run.
+    pub topup: Option<Limits>,
+    /// Work that a person calls wrong.
+    pub invalid: Option<Invalidation>,
+    /// The answer to a question, or the request for compensation, that this run starts with.
+    pub request: Option<JobRequest>,
+}
+
 /// What happens to the lead.
 #[derive(Debug, Clone)]
 pub enum LeadInput {
     /// The lease is granted and the journal is folded: begin, or go on.
-    Begin {
-        /// The node that this lead runs on.
-        node_id: NodeId,
-        /// The fence that the store granted.
-        epoch: u64,
-        /// The spec of a new job; `None` where the journal has it.
-        spec: Option<Arc<JobSpec>>,
-        /// The body of the bundle that the spec names.
-        bundle: Vec<Blob>,
-        /// Limits that were raised for this run.
-        topup: Option<Limits>,
-        /// Work that a person calls wrong.
-        invalid: Option<Invalidation>,
-        /// The answer to a question, or the request for compensation, that this run starts with.
-        request: Option<JobRequest>,
-    },
+    Begin(RunStart),
     /// The append with this frame number is durable.
     Appended {
         /// The frame.

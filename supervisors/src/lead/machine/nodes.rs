@@ -169,7 +169,7 @@ impl<B: Bugs> Lead<B> {
             self.nodes.insert(index, NodePhase::Launched);
             return true;
         }
-        let Some(listed) = self.listed.clone() else {
+        let Some(listed) = self.inputs.listing.clone() else {
             self.ask_for_listing();
             return false;
         };
@@ -213,8 +213,8 @@ impl<B: Bugs> Lead<B> {
     }
 
     pub(super) fn ask_for_listing(&mut self) {
-        if !self.listing_asked {
-            self.listing_asked = true;
+        if !self.inputs.is_listing_requested {
+            self.inputs.is_listing_requested = true;
             self.record.hold(LeadStep::ListInputs);
         }
     }
@@ -230,7 +230,7 @@ impl<B: Bugs> Lead<B> {
         let mut nodes = plan.nodes.iter().enumerate();
         let needed = nodes.any(|(index, node)| needs_listing(node) && !self.standing().has_launched(index));
         if !needed {
-            self.listed = None;
+            self.inputs.listing = None;
         }
     }
 
@@ -246,15 +246,17 @@ impl<B: Bugs> Lead<B> {
     /// What was found for a node; asks for it where the lead has not yet.
     pub(super) fn found_for(&mut self, reading: Reading) -> Option<Found> {
         let node = reading.node;
-        match self.readings.get(&node) {
+        match self.inputs.queries.get(&node) {
             Some(ReadingPhase::Done(asked, found)) if *asked == reading => {
                 let found = found.clone();
-                self.readings.remove(&node);
+                self.inputs.queries.remove(&node);
                 Some(found)
             }
             Some(ReadingPhase::Asked(asked)) if *asked == reading => None,
             _ => {
-                self.readings.insert(node, ReadingPhase::Asked(reading.clone()));
+                self.inputs
+                    .queries
+                    .insert(node, ReadingPhase::Asked(reading.clone()));
                 self.record.hold(LeadStep::Read(Box::new(reading)));
                 None
             }
@@ -262,19 +264,19 @@ impl<B: Bugs> Lead<B> {
     }
 
     pub(super) fn on_read(&mut self, reading: Reading, found: Result<Found, AgentFailure>) {
-        let is_asked =
-            matches!(self.readings.get(&reading.node), Some(ReadingPhase::Asked(asked)) if *asked == reading);
+        let is_asked = matches!(self.inputs.queries.get(&reading.node), Some(ReadingPhase::Asked(asked)) if *asked == reading);
         if !is_asked {
             return;
         }
         match found {
             Ok(found) => {
-                self.readings
+                self.inputs
+                    .queries
                     .insert(reading.node, ReadingPhase::Done(reading, found));
                 self.advance_nodes();
             }
             Err(failure) => {
-                self.readings.remove(&reading.node);
+                self.inputs.queries.remove(&reading.node);
                 self.pause(failure.reason, failure.detail);
             }
         }

@@ -33,7 +33,7 @@ impl<B: Bugs> Lead<B> {
     pub(super) fn on_templated(&mut self, plan: Option<(Plan, String)>, reasons: Vec<String>) {
         match plan {
             Some(_) if !reasons.is_empty() => {
-                self.failed_planning = Some(reasons.join("; "));
+                self.planning.failure = Some(reasons.join("; "));
                 self.record.emit(JobEvent::PlanRefused { proposal: 1, reasons });
             }
             Some((plan, author)) => self.adopt(plan, author),
@@ -79,11 +79,11 @@ impl<B: Bugs> Lead<B> {
     }
 
     pub(super) fn refuse_plan(&mut self, reasons: Vec<String>) {
-        self.proposals += 1;
-        let proposal = self.proposals;
+        self.planning.rejected_plans += 1;
+        let proposal = self.planning.rejected_plans;
         let detail = reasons.join("; ");
         self.record.emit(JobEvent::PlanRefused { proposal, reasons });
-        if self.proposals >= self.standing().proposals_max() {
+        if self.planning.rejected_plans >= self.standing().proposals_max() {
             self.give_planning_up(detail);
         } else if self.state == LeadState::Working {
             let task_id = TaskId::planning(self.record.job.job_id);
@@ -104,15 +104,16 @@ impl<B: Bugs> Lead<B> {
             .spec
             .as_ref()
             .is_some_and(|spec| spec.shape == Shape::Model);
-        if self.repair == Repair::UnderWay {
+        if self.planning.repair == Repair::UnderWay {
             return true;
         }
-        let is_possible = self.state == LeadState::Working && by_model && self.repair == Repair::None;
+        let is_possible =
+            self.state == LeadState::Working && by_model && self.planning.repair == Repair::None;
         if !is_possible
             || self.standing().first_unsound().is_none()
             || self.record.job.calls.in_effect().any(LedgerEntry::forbids_retry)
             || self.record.job.calls.counts().in_doubt > 0
-            || self.proposals >= self.standing().proposals_max()
+            || self.planning.rejected_plans >= self.standing().proposals_max()
         {
             return false;
         }
@@ -122,7 +123,7 @@ impl<B: Bugs> Lead<B> {
             .spec
             .as_ref()
             .is_some_and(|spec| !spec.inputs.is_empty());
-        if reads && self.documents.is_none() {
+        if reads && self.inputs.document_count.is_none() {
             // A lead that has resumed the job has not looked yet, and the planner must know what there is.
             self.ask_for_listing();
             return true;
@@ -137,7 +138,7 @@ impl<B: Bugs> Lead<B> {
             }
             self.record.emit(JobEvent::TaskReopened { task_id, item: None });
         }
-        self.repair = Repair::UnderWay;
+        self.planning.repair = Repair::UnderWay;
         self.start_planner();
         true
     }
@@ -145,21 +146,21 @@ impl<B: Bugs> Lead<B> {
     /// No plan has come of it: the job fails, unless there is a plan that failed before, whose reason counts.
     pub(super) fn give_planning_up(&mut self, detail: String) {
         if self.record.job.plan.is_some() {
-            self.repair = Repair::GivenUp;
+            self.planning.repair = Repair::GivenUp;
         } else {
-            self.failed_planning = Some(detail);
+            self.planning.failure = Some(detail);
         }
     }
 
     /// Takes over what a planner has written anew.
     fn patch(&mut self, wanted: &Plan, author: String) {
-        if self.repair != Repair::UnderWay {
+        if self.planning.repair != Repair::UnderWay {
             return;
         }
         let version = self.standing().next_version();
         let reason = self.standing().failures().join("; ");
         let patch = self.standing().difference(wanted, version);
-        self.repair = Repair::None;
+        self.planning.repair = Repair::None;
         self.record.emit(JobEvent::PlanPatched {
             version,
             patch,

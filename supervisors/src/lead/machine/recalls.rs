@@ -19,15 +19,15 @@ impl<B: Bugs> Lead<B> {
     /// Asks what an agent is shown, as of the job's beginning, once that is held.
     fn recall_at_beginning(&mut self, key: AgentKey) {
         // Rows learn from earlier rows, so the knowledge holds nothing still for them.
-        if self.holding == Holding::Unasked && self.record.job.table().is_some() {
-            self.holding = Holding::Held(Cut {
+        if self.learning.snapshot_pin == Holding::Unasked && self.record.job.table().is_some() {
+            self.learning.snapshot_pin = Holding::Held(Cut {
                 digest: Digest::of(&[]),
                 at: self.record.now,
             });
         }
-        match self.holding {
+        match self.learning.snapshot_pin {
             Holding::Unasked => {
-                self.holding = Holding::Asked;
+                self.learning.snapshot_pin = Holding::Asked;
                 let known = self.record.job.beginning.map(|beginning| beginning.cut);
                 self.record.hold(LeadStep::TakeCut { known });
             }
@@ -41,19 +41,19 @@ impl<B: Bugs> Lead<B> {
     }
 
     pub(super) fn on_cut_taken(&mut self, cut: Option<Cut>) {
-        if self.holding != Holding::Asked {
+        if self.learning.snapshot_pin != Holding::Asked {
             return;
         }
         let waiting: Vec<AgentKey> = self.phases.recalling().collect();
         let Some(cut) = cut else {
             // The next agent asks again; these begin without.
-            self.holding = Holding::Unasked;
+            self.learning.snapshot_pin = Holding::Unasked;
             for key in waiting {
                 self.on_recalled(key, None);
             }
             return;
         };
-        self.holding = Holding::Held(cut);
+        self.learning.snapshot_pin = Holding::Held(cut);
         if self
             .record
             .job
@@ -77,11 +77,11 @@ impl<B: Bugs> Lead<B> {
         if self.phases.of(key.task_id) != Some(TaskPhase::Recalling(key)) {
             return;
         }
-        if matches!(self.holding, Holding::Held(_)) {
-            self.holding = Holding::Unasked;
-            self.lost += 1;
+        if matches!(self.learning.snapshot_pin, Holding::Held(_)) {
+            self.learning.snapshot_pin = Holding::Unasked;
+            self.learning.snapshot_losses += 1;
         }
-        if self.lost > LOST_MAX {
+        if self.learning.snapshot_losses > LOST_MAX {
             self.on_recalled(key, None);
         } else {
             self.recall_at_beginning(key);
@@ -133,7 +133,7 @@ impl<B: Bugs> Lead<B> {
 
     /// Whether the knowledge has been told everything that the end of the job says. Asks to tell it when called first.
     pub(super) fn has_concluded(&mut self) -> bool {
-        if !std::mem::replace(&mut self.concluded, true) {
+        if !std::mem::replace(&mut self.learning.has_reported_end, true) {
             let open: Vec<(ReceiptId, TaskId)> = self
                 .record
                 .job

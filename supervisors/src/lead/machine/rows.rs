@@ -27,7 +27,7 @@ const DEFERRED_MAX: usize = 16;
 impl<B: Bugs> Lead<B> {
     /// Whether the rows of its table are being loaded.
     pub(super) fn awaits_rows(&self) -> bool {
-        self.listing_asked && self.record.job.table().is_some()
+        self.inputs.is_listing_requested && self.record.job.table().is_some()
     }
 
     /// Reopens the failed rows. Another model also starts the unfinished ones over, unless they have asked for a write.

@@ -140,19 +140,24 @@ impl<B: Bugs> Lead<B> {
         if self.phases.works(from) && !self.stopping {
             // The key may have become too old while the store was slow; asking again finds that out.
             let sending = self
-                .sends
+                .effects
+                .deliveries
                 .get(&from.task_id)
                 .filter(|sending| sending.is_ambiguous);
             let is_late = sending.is_some_and(|sending| !self.is_key_current(sending.call_id));
             let order = if is_late { CallOrder::Wait(0) } else { order };
             return Some(LeadStep::Tell(from, AgentCommand::Call(order)));
         }
-        let sending = self.sends.get(&from.task_id).filter(|_| self.phases.works(from));
+        let sending = self
+            .effects
+            .deliveries
+            .get(&from.task_id)
+            .filter(|_| self.phases.works(from));
         if let Some(call_id) = sending
             .filter(|sending| !sending.is_ambiguous)
             .map(|sending| sending.call_id)
         {
-            self.sends.remove(&from.task_id);
+            self.effects.deliveries.remove(&from.task_id);
             self.settle(call_id, CallState::Allowed, "it was stopped before it was sent");
         }
         None
@@ -160,7 +165,7 @@ impl<B: Bugs> Lead<B> {
 
     /// Whether a call has to wait before its next try. If so, its agent has been told.
     pub(super) fn is_backing_off(&mut self, cx: Cx, call: &Pending<'_>) -> bool {
-        let sending = self.sends.get(&call.from.task_id);
+        let sending = self.effects.deliveries.get(&call.from.task_id);
         let early = sending
             .filter(|sending| sending.call_id == call.intent.call_id && cx.run_ms < sending.not_before);
         let Some(wait) = early.map(|sending| sending.wait(cx)) else {
@@ -190,12 +195,13 @@ impl<B: Bugs> Lead<B> {
     /// the write off, and its agent states it again before it reports the outcome.
     pub(super) fn leave_enclosing_write(&mut self, task_id: TaskId) {
         let sending = self
-            .sends
+            .effects
+            .deliveries
             .get(&task_id)
             .filter(|sending| sending.in_flight.is_some());
         let entry = sending.and_then(|sending| self.record.job.calls.get(sending.call_id));
         if entry.is_some_and(|entry| !self.roles.own_tools().tools.contains_key(&entry.tool)) {
-            self.sends.remove(&task_id);
+            self.effects.deliveries.remove(&task_id);
         }
     }
 
@@ -249,7 +255,7 @@ impl<B: Bugs> Lead<B> {
     }
 
     pub(super) fn on_called(&mut self, cx: Cx, from: AgentKey, outcome: WriteOutcome) {
-        let Some(sending) = self.sends.get_mut(&from.task_id) else {
+        let Some(sending) = self.effects.deliveries.get_mut(&from.task_id) else {
             return self.stop(from, None);
         };
         let call_id = sending.call_id;
@@ -324,7 +330,7 @@ impl<B: Bugs> Lead<B> {
 
     /// Records that a write took effect. The event shares the frame of the step, which is durable before the agent reads it.
     fn commit(&mut self, from: AgentKey, call_id: ToolCallId, step: WriteStep, result: String) {
-        self.sends.remove(&from.task_id);
+        self.effects.deliveries.remove(&from.task_id);
         let blob = Blob::new(result.clone().into_bytes());
         self.record.emit_buffered(JobEvent::CallSettled {
             task_id: from.task_id,
@@ -362,7 +368,7 @@ impl<B: Bugs> Lead<B> {
 
     /// Puts a write in doubt that an operator has cut off or stopped between two tries, so that nothing sends it again.
     pub(super) fn doubt_killed(&mut self, task_id: TaskId, obstacle: &Obstacle) {
-        let sending = self.sends.remove(&task_id).filter(|sending| {
+        let sending = self.effects.deliveries.remove(&task_id).filter(|sending| {
             let entry = self.record.job.calls.get(sending.call_id);
             (sending.in_flight.is_some() || matches!(obstacle, Obstacle::Hold(_)))
                 && entry.is_some_and(|entry| entry.state == CallState::Prepared)
@@ -398,7 +404,7 @@ impl<B: Bugs> Lead<B> {
 
     /// Gives an agent the order that follows from the state of its call.
     pub(super) fn order_by_state(&mut self, from: AgentKey, call_id: ToolCallId) {
-        self.sends.remove(&from.task_id);
+        self.effects.deliveries.remove(&from.task_id);
         let order = self
             .record
             .job
@@ -417,7 +423,8 @@ impl<B: Bugs> Lead<B> {
     fn sending(&mut self, call: &Pending<'_>) -> &mut Sending {
         let call_id = call.intent.call_id;
         let sending = self
-            .sends
+            .effects
+            .deliveries
             .entry(call.from.task_id)
             .or_insert_with(|| Sending::new(call_id));
         if sending.call_id != call_id {

@@ -263,7 +263,8 @@ impl<B: Bugs> Lead<B> {
         };
         let found = self.found_for(reading.clone())?;
         // The node is looked at whenever any task ends.
-        self.readings
+        self.inputs
+            .queries
             .insert(index, ReadingPhase::Done(reading, found.clone()));
         match found {
             Found::Compared(compared) => Some(compared),
@@ -454,7 +455,7 @@ impl<B: Bugs> Lead<B> {
     }
 
     fn end_steering(&mut self, index: usize) -> Option<TaskId> {
-        self.readings.remove(&index);
+        self.inputs.queries.remove(&index);
         self.nodes.insert(index, NodePhase::Launched);
         self.standing().open_tasks(index).pop()
     }

@@ -27,13 +27,13 @@ impl<B: Bugs> Lead<B> {
         self.take_up_faults();
         if self.record.job.table().is_some() {
             // No row starts until the rows are loaded, with the writes that other jobs have made for them.
-            self.retrying = self.record.job.retry_due;
+            self.inputs.retries_unread = self.record.job.retry_due;
             return self.ask_for_listing();
         }
-        let failure = self.standing().planning_failure(self.proposals);
+        let failure = self.standing().planning_failure(self.planning.rejected_plans);
         match (&self.record.job.plan, failure) {
             (Some(_), _) if self.record.job.retry_due => {
-                self.retrying = true;
+                self.inputs.retries_unread = true;
                 self.ask_for_listing();
             }
             (Some(_), _) => {
@@ -42,7 +42,7 @@ impl<B: Bugs> Lead<B> {
                 }
                 self.advance_nodes();
             }
-            (None, Some(detail)) => self.failed_planning = Some(detail),
+            (None, Some(detail)) => self.planning.failure = Some(detail),
             (None, None) => self.ask_for_listing(),
         }
     }
@@ -54,8 +54,8 @@ impl<B: Bugs> Lead<B> {
             matches!(&self.state, LeadState::Closing(closing) if closing.is_outage()) && self.gets_on;
         if is_over && !self.stopping && self.phases.busy() == 0 {
             self.state = LeadState::Working;
-            self.repair = Repair::None;
-            self.listing_asked = false;
+            self.planning.repair = Repair::None;
+            self.inputs.is_listing_requested = false;
             self.nodes.clear();
             self.take_up();
         }

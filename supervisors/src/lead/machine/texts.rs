@@ -39,7 +39,7 @@ impl<B: Bugs> Lead<B> {
         if batch.is_empty() {
             self.use_listing(listed);
         } else if self.state == LeadState::Working {
-            self.storing = Some(listed);
+            self.inputs.pending_listing = Some(listed);
             self.record.hold(LeadStep::LoadTexts(batch));
         }
     }
@@ -64,7 +64,7 @@ impl<B: Bugs> Lead<B> {
             self.record.outbox.blobs.push(body);
             self.record.emit(JobEvent::TextExtracted { version });
         }
-        if let Some(listed) = self.storing.take() {
+        if let Some(listed) = self.inputs.pending_listing.take() {
             self.store_texts(listed);
         }
     }

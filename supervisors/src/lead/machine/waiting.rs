@@ -76,7 +76,7 @@ impl<B: Bugs> Lead<B> {
             // A queued delegation may have ended before its task reached it.
             self.record.may_end_waits = true;
             self.settle_waits();
-            let order = if self.stale_copies.contains(&from.task_id) {
+            let order = if self.workspace.stale_copies.contains(&from.task_id) {
                 CallOrder::Stop
             } else {
                 self.order_of_wait(from.task_id)

@@ -23,8 +23,9 @@ use super::phases::TaskPhase;
 use super::{Bugs, Lead};
 
 /// Whether the patch for a pause has been requested.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum InterimPatch {
+    #[default]
     NotAsked,
     Asked,
 }
@@ -88,21 +89,21 @@ impl<B: Bugs> Lead<B> {
                 .into_iter()
                 .for_each(|changes| self.record_files(task_id, EDITS, changes));
         }
-        self.merging = changes;
+        self.workspace.changes_to_merge = changes;
         self.on_report(cx, AgentReport { from, news: verdict });
-        self.merging = None;
+        self.workspace.changes_to_merge = None;
     }
 
     /// Merges the changes of the task whose review is being accepted. A subtask's become edits of its parent.
     pub(super) fn merge_files(&mut self, task_id: TaskId) {
-        let Some(changes) = self.merging.take() else {
+        let Some(changes) = self.workspace.changes_to_merge.take() else {
             return;
         };
         match self.record.job.parent_of(task_id) {
             None => self.record_files(WorkspaceState::owner(self.record.job.job_id), CHANGES, changes),
             Some(parent) if self.is_awaited(task_id) => {
                 self.record_files(parent, EDITS, changes);
-                self.stale_copies.insert(parent);
+                self.workspace.stale_copies.insert(parent);
                 self.record.outbox.copies_seq = self.record.seq + 1;
             }
             Some(_) => {}
@@ -110,11 +111,11 @@ impl<B: Bugs> Lead<B> {
     }
 
     pub(super) fn on_patch(&mut self, merges: u32, patch: Result<Blob, AgentFailure>) {
-        self.is_patch_asked = false;
+        self.workspace.is_patch_requested = false;
         let job = &self.record.job;
         match patch {
             // A pause does not depend on its patch.
-            _ if self.interim_patch == InterimPatch::Asked => {
+            _ if self.workspace.interim_patch == InterimPatch::Asked => {
                 if let Some(patch) = patch
                     .ok()
                     .filter(|patch| Some(patch.digest()) != job.workspace.last_patch())
@@ -147,11 +148,11 @@ impl<B: Bugs> Lead<B> {
                 self.phases.enter(task_id, TaskPhase::Queued);
                 self.start_ready();
             }
-            None if self.is_patch_asked => {}
+            None if self.workspace.is_patch_requested => {}
             None => {
                 let merges = job.workspace.merges;
                 let unfinished = self.failed_copy().into_iter().cloned().collect();
-                self.is_patch_asked = true;
+                self.workspace.is_patch_requested = true;
                 self.record.hold(LeadStep::MakePatch { merges, unfinished });
             }
         }
@@ -162,8 +163,8 @@ impl<B: Bugs> Lead<B> {
         let job = &self.record.job;
         let is_due = job.has_workspace()
             && job.workspace.patch().is_none()
-            && self.interim_patch == InterimPatch::NotAsked;
-        if is_due && !self.is_patch_asked {
+            && self.workspace.interim_patch == InterimPatch::NotAsked;
+        if is_due && !self.workspace.is_patch_requested {
             let tasks = self
                 .standing()
                 .unended_tasks()
@@ -173,12 +174,12 @@ impl<B: Bugs> Lead<B> {
             let unfinished: Vec<TaskCopy> = copies.filter(|copy| !copy.edits.is_empty()).cloned().collect();
             let merges = job.workspace.merges;
             if merges > 0 || !unfinished.is_empty() || job.workspace.last_patch().is_some() {
-                self.interim_patch = InterimPatch::Asked;
-                self.is_patch_asked = true;
+                self.workspace.interim_patch = InterimPatch::Asked;
+                self.workspace.is_patch_requested = true;
                 self.record.hold(LeadStep::MakePatch { merges, unfinished });
             }
         }
-        self.is_patch_asked
+        self.workspace.is_patch_requested
     }
 
     /// Returns the changed copy of the first task that has failed the job.

@@ -8,6 +8,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::forecast::Forecast;
 use anthill_contracts::job::provenance::ForkRequest;
+use anthill_contracts::job::provenance::Provenance;
 use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
@@ -212,41 +213,52 @@ impl Acting {
         let spec = self.admit(stable.apply(spec)).await?;
         let NewJob { room, turns: _turns } = shared.acquire_new(job_id, &tenant, room).await?;
         let start = room.as_ref().map_or(JobStart::Later, |_| JobStart::Now);
-        let submitting = async {
-            recording.await?;
-            let mut rejected = None;
-            if let Some((spec, provenance)) = candidate {
-                rejected = provenance.trial;
-                let trying = async {
-                    shared
-                        .node
-                        .accept(job_id, self.admit(spec).await?.into(), provenance, start)
-                        .await
-                };
-                match Box::pin(trying).await {
-                    // The caller does not suffer from a candidate that rejects its job.
-                    Err(problem) if shared.store.job(job_id).await?.is_none() => {
-                        warn!(%job_id, %problem, "a rollout's candidate rejected a job");
-                    }
-                    started => return started,
-                }
-            }
-            let run = shared
-                .node
-                .accept(job_id, spec.into(), stable.provenance, start)
-                .await?;
-            if let Some((rollouts, trial)) = shared.rollouts.get().zip(rejected) {
-                Box::pin(rollouts.rejected(job_id, trial)).await;
-            }
-            Ok(run)
+        let started = match recording.await {
+            Ok(()) => Box::pin(self.accept_with_rollout(job_id, spec, stable, candidate, start)).await,
+            Err(problem) => Err(problem),
         };
-        let started: Result<Option<JobRun>, UserError> = submitting.await;
         if let Some(room) = room {
             return Ok((job_id, self.keep(job_id, room, started).await?));
         }
         shared.release(job_id, &tenant, Held::MayResume).await;
         started.map_err(|problem| self.without_places(problem))?;
         Ok((job_id, None))
+    }
+
+    /// Submits a job as a rollout's candidate if it was assigned to one, and otherwise, or if the candidate rejects it, as the stable
+    /// version.
+    async fn accept_with_rollout(
+        &self,
+        job_id: JobId,
+        spec: JobSpec,
+        stable: Placement,
+        candidate: Option<(JobSpec, Provenance)>,
+        start: JobStart,
+    ) -> Result<Option<JobRun>, UserError> {
+        let shared = &self.shared;
+        let mut rejected = None;
+        if let Some((spec, provenance)) = candidate {
+            rejected = provenance.trial;
+            let trying = async {
+                let spec = self.admit(spec).await?;
+                shared.node.accept(job_id, spec.into(), provenance, start).await
+            };
+            match Box::pin(trying).await {
+                // A candidate that rejects the job must not fail the caller's request.
+                Err(problem) if shared.store.job(job_id).await?.is_none() => {
+                    warn!(%job_id, %problem, "a rollout's candidate rejected a job");
+                }
+                started => return started,
+            }
+        }
+        let run = shared
+            .node
+            .accept(job_id, spec.into(), stable.provenance, start)
+            .await?;
+        if let Some((rollouts, trial)) = shared.rollouts.get().zip(rejected) {
+            Box::pin(rollouts.rejected(job_id, trial)).await;
+        }
+        Ok(run)
     }
 
     /// Takes the room of a job meanwhile: to list its documents is as much work as to begin it.

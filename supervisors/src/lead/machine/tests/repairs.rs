@@ -43,7 +43,7 @@ impl Planned {
         let spec =
             serde_json::json!({"name": "t", "goal": "why?", "shape": "model", "knowledge": {"use": false}});
         let spec = serde_json::from_value(spec).expect("the spec is valid");
-        planned.hear(LeadInput::Begin {
+        planned.hear(LeadInput::Begin(RunStart {
             node_id: NodeId::new(1, 1),
             epoch,
             spec: is_new.then(|| Arc::new(spec)),
@@ -51,7 +51,7 @@ impl Planned {
             topup: None,
             invalid,
             request: None,
-        });
+        }));
         planned
     }
 

@@ -3,7 +3,7 @@
 
 use anthill_actors::agent::{AgentCommand, AgentEvent, AgentKey, AgentKind, AgentReport, Reservation};
 use anthill_actors::planner::PROPOSALS_MAX;
-use anthill_contracts::id::{JobId, StepId};
+use anthill_contracts::id::{JobId, NodeId, StepId};
 use anthill_contracts::job::budget::{Amount, Millis};
 use anthill_contracts::job::plan::{NodeKind, PlanNode};
 use anthill_contracts::job::step::{Phase, StepKind, StepRecord};
@@ -42,7 +42,7 @@ impl Told {
         let node_id = NodeId::new(1, 1);
         let epoch = self.lead.job().epoch + 1;
         let spec = Some(Arc::new(serde_json::from_value(spec).expect("the spec is valid")));
-        self.hear(LeadInput::Begin {
+        self.hear(LeadInput::Begin(RunStart {
             node_id,
             epoch,
             spec,
@@ -50,7 +50,7 @@ impl Told {
             topup,
             invalid: None,
             request: None,
-        });
+        }));
         let items = Vec::new();
         let body = Blob::new(b"listing".to_vec());
         let listed = Ok(Listed {
@@ -590,7 +590,7 @@ fn the_first_reason_for_a_pause_stands() {
 #[test]
 fn a_job_that_stops_begins_no_planner() {
     let mut told = Told::over(&[]);
-    let begin = LeadInput::Begin {
+    let begin = LeadInput::Begin(RunStart {
         node_id: NodeId::new(1, 1),
         epoch: 1,
         spec: Some(Arc::new(
@@ -601,7 +601,7 @@ fn a_job_that_stops_begins_no_planner() {
         topup: None,
         invalid: None,
         request: None,
-    };
+    });
     told.hear(begin);
     told.lead
         .phases
@@ -709,7 +709,7 @@ fn as_many_frames_are_under_way_as_the_bound_allows() {
         frames.collect::<Vec<u64>>()
     };
     let spec = serde_json::json!({"name": "t", "goal": "why?"});
-    let begin = LeadInput::Begin {
+    let begin = LeadInput::Begin(RunStart {
         node_id: NodeId::new(1, 1),
         epoch: 1,
         spec: Some(Arc::new(serde_json::from_value(spec).expect("the spec is valid"))),
@@ -717,7 +717,7 @@ fn as_many_frames_are_under_way_as_the_bound_allows() {
         topup: None,
         invalid: None,
         request: None,
-    };
+    });
     // Each of them is something to record, and no frame is durable yet.
     let inputs = [
         begin,

@@ -32,6 +32,7 @@ use anthill_contracts::ports::store::Memo;
 use crate::lead::budgeted_job::BudgetedJob;
 use crate::lead::machine::{
     AgentPlan, AgentTask, Cx, Invalidation, Lead, LeadInput, LeadStep, Listed, ListedText, LoadedText,
+    RunStart,
 };
 use crate::testing::roles;
 
@@ -235,7 +236,7 @@ impl World {
         let spec = job.spec.is_none().then(|| Arc::new(self.spec.clone()));
         let mut lead = Lead::new(job, self.journal.len() as u64, Arc::clone(roles()));
         let topup = self.topup;
-        self.inbox.push_back(LeadInput::Begin {
+        self.inbox.push_back(LeadInput::Begin(RunStart {
             node_id: NodeId::new(1, 1),
             epoch,
             spec,
@@ -243,7 +244,7 @@ impl World {
             topup,
             invalid: self.invalid.take(),
             request: None,
-        });
+        }));
         let mut inputs = 0;
         while let Some(input) = self.inbox.pop_front() {
             inputs += 1;

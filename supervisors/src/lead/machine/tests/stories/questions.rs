@@ -40,7 +40,7 @@ fn parked(question: PlanNode) -> Told {
 }
 
 fn begin(epoch: u64, answer: Option<PersonAnswer>) -> LeadInput {
-    LeadInput::Begin {
+    LeadInput::Begin(RunStart {
         node_id: NodeId::new(1, 1),
         epoch,
         spec: None,
@@ -48,7 +48,7 @@ fn begin(epoch: u64, answer: Option<PersonAnswer>) -> LeadInput {
         topup: None,
         invalid: None,
         request: answer.map(JobRequest::Answer),
-    }
+    })
 }
 
 /// Another lead of the job, some milliseconds after its beginning.
