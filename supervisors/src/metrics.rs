@@ -12,7 +12,7 @@ use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::labels;
 use anthill_contracts::ports::store::{JobStatus, TierOutcome};
 use anthill_contracts::ports::tool::EffectClass;
-use anthill_policy::periods::Period;
+use anthill_scheduling::periods::Period;
 use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
 
 /// Runs of jobs that ended, by `tenant` and `status`.

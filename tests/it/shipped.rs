@@ -14,9 +14,9 @@ use anthill_contracts::job::spec::{InputSpec, JobSpec};
 use anthill_contracts::ports::clock::SystemClock;
 use anthill_contracts::ports::model::{AtOnce, ModelRequest, Models as _};
 use anthill_contracts::ports::sources::Sources as _;
+use anthill_documents::{FolderSources, SourceLimits};
 use anthill_kit::cli::golden;
 use anthill_models::{ModelsConfig, Registry};
-use anthill_tools::inputs::{FolderSources, SourceLimits};
 use serde::Deserialize;
 use serde_json::json;
 

@@ -9,8 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anthill_cluster::Frame;
-use anthill_cluster::membership::{LinkId, Opened};
+use anthill_fleet::Frame;
+use anthill_fleet::membership::{LinkId, Opened};
 
 use self::climate::Climate;
 use self::network::Connection;
@@ -429,7 +429,7 @@ impl Fleet {
         let Some(process) = node.process.take() else {
             return;
         };
-        node.life = node.life + 1;
+        node.life += 1;
         node.paused_until = 0;
         self.report.crashes += 1;
         let is_sending = self.events.values().any(|due| due.event.is_sent_by(node.number));

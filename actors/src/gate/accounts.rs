@@ -22,7 +22,7 @@ use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::model::WorstCase;
 use anthill_contracts::ports::operations::PeriodLimits;
 use anthill_contracts::ports::store::{Costs, JobRow, Store, StoreError};
-use anthill_policy::periods::{Cause, Period, Shortage, Spending};
+use anthill_scheduling::periods::{Cause, Period, Shortage, Spending};
 use tokio::sync::{Notify, OnceCell};
 
 use crate::metrics;

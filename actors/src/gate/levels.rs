@@ -11,7 +11,7 @@ use std::sync::{Mutex, PoisonError, RwLock};
 use anthill_contracts::id::TenantId;
 use anthill_contracts::job::level::Level;
 use anthill_contracts::ports::operations::{Degradation, Scope};
-use anthill_policy::degrade::Calls;
+use anthill_scheduling::degrade::Calls;
 
 use crate::metrics;
 

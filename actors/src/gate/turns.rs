@@ -1,4 +1,4 @@
-//! Turns: agents, and calls of tools and providers that are limited, wait here until the [queue](anthill_policy::turns) lets
+//! Turns: agents, and calls of tools and providers that are limited, wait here until the [queue](anthill_scheduling::turns) lets
 //! them begin.
 //!
 //! Agents have one queue, and each limited callee has one of its own. So a call never waits for the place of an agent, which
@@ -18,8 +18,8 @@ use std::time::Duration;
 use anthill_contracts::id::{JobId, ModelName, TenantId};
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::operations::Scope;
-use anthill_policy::turns::{Claim, Queue, QueueLimits, Share, Ticket};
-pub use anthill_policy::turns::{Limit, Standing, TurnCounts};
+use anthill_scheduling::turns::{Claim, Queue, QueueLimits, Share, Ticket};
+pub use anthill_scheduling::turns::{Limit, Standing, TurnCounts};
 use tokio::sync::oneshot;
 
 use super::{Callee, Origin};

@@ -19,6 +19,7 @@ use anthill_contracts::ports::program::Programs;
 use anthill_contracts::ports::sources::{SourceError, SourcesRef};
 use anthill_contracts::ports::store::{Store, StoreError, TrailReport};
 use anthill_contracts::ports::tool::ToolFunctions;
+use anthill_documents::{FolderSources, SourceLimits};
 use anthill_formats::ChildExtractor;
 use anthill_knowledge::{Archive, node_number};
 use anthill_mcp::client::OpenControl;
@@ -29,7 +30,6 @@ use anthill_programs::Host;
 use anthill_rules::LivePolicy;
 use anthill_store::{ControlDb, KnowledgeDb, NodeDirectory, SqliteStore, StoreOptions, UploadFolder};
 use anthill_supervisors::node::{BundlePorts, Node, NodeArguments, OpenSources};
-use anthill_tools::inputs::{FolderSources, SourceLimits};
 use anthill_tools::toolbox::{OwnToolPorts, StandardToolbox, http_client, post_artifact_spec};
 
 use crate::config::{self, Config};

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::operations::{Degradation, Scope};
-use anthill_policy::degrade::{Figures, Regulators};
+use anthill_scheduling::degrade::{Figures, Regulators};
 use tokio::time::{self, MissedTickBehavior};
 use tracing::warn;
 

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use anthill_cluster::Enrollment;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::knowledge::KnowledgeStore as _;
+use anthill_fleet::Enrollment;
 use anthill_models::{Embeddings, Registry};
 use anthill_programs::Host as ProgramHost;
 use anthill_store::{Engine, KnowledgeDb, SqliteStore};

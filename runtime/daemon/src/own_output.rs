@@ -12,8 +12,8 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::extracted;
 use anthill_contracts::job::spec::InputSpec;
+use anthill_documents::OwnOutput;
 use anthill_store::UploadFolder;
-use anthill_tools::inputs::OwnOutput;
 use record::Folder;
 
 use crate::results;

@@ -112,7 +112,7 @@ pub fn recorder() -> Result<PrometheusRecorder, BuildError> {
 /// Says what each metric means.
 pub fn describe() {
     anthill_api::metrics::describe();
-    anthill_cluster::metrics::describe();
+    anthill_fleet::metrics::describe();
     anthill_store::metrics::describe();
     anthill_postgres::metrics::describe();
     anthill_models::metrics::describe();

@@ -1,14 +1,10 @@
 //! The metrics of this crate: names as constants, so that dashboards and tests can name only what exists.
 
-use metrics::{Unit, counter, describe_counter};
+use metrics::{counter, describe_counter};
 
 /// Calls that the toolbox has carried out, by `tool` (`of_bundle` for all that bundles bring, `unknown` for those that there are
 /// not) and `outcome` (`ok` or `refused`).
 pub const CALLS: &str = "anthill_tools_calls_total";
-/// Files that were read and judged, by outcome (`document` or `skipped`).
-pub const FILES: &str = "anthill_tools_files_total";
-/// Bytes of input files that were read and judged.
-pub const FILE_BYTES: &str = "anthill_tools_file_bytes_total";
 /// Search indexes that were built.
 pub const INDEXES: &str = "anthill_tools_indexes_total";
 
@@ -19,29 +15,16 @@ pub fn describe() {
         "Tool calls on this node, by `tool` and `outcome` (ok or refused). Moves when an agent reads or searches documents."
     );
     describe_counter!(
-        FILES,
-        "Input files scanned, by `outcome` (document or skipped). Moves when a job with inputs starts."
-    );
-    describe_counter!(
-        FILE_BYTES,
-        Unit::Bytes,
-        "Bytes of input files scanned. Moves when a job with inputs starts."
-    );
-    describe_counter!(
         INDEXES,
         "Search indexes built over a job's documents. Moves when an agent searches them for the first time."
     );
+    anthill_documents::metrics::describe();
     begin_at_zero();
 }
 
 /// A counter that appears with its first event shows no increase, and its alert stays silent.
 fn begin_at_zero() {
-    for name in [FILE_BYTES, INDEXES] {
-        counter!(name).increment(0);
-    }
-    for outcome in ["document", "skipped"] {
-        counter!(FILES, "outcome" => outcome).increment(0);
-    }
+    counter!(INDEXES).increment(0);
     for tool in ["of_bundle", "unknown"] {
         tool_known(tool);
     }

@@ -15,7 +15,7 @@ use anthill_contracts::job::supervision::JobRestarts;
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::job::wait::Wanted;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_policy::ledger::Ledger;
+use anthill_scheduling::ledger::Ledger;
 use serde::{Deserialize, Serialize};
 
 use super::provider_retries::ProviderRetries;

@@ -14,8 +14,8 @@ use anthill_contracts::ports::model::{
     Usage, WorstCase,
 };
 use anthill_contracts::ports::store::JobStatus;
+use anthill_documents::{FolderSources, SourceLimits};
 use anthill_store::{MemoryKnowledge, SqliteStore, StoreOptions};
-use anthill_tools::inputs::{FolderSources, SourceLimits};
 use anthill_tools::toolbox::{StandardToolbox, post_artifact_spec};
 use futures::future::BoxFuture;
 use serde_json::json;

@@ -247,8 +247,8 @@ fn what_a_tool_is_given_is_shown() {
 /// A page may lead elsewhere, but no further than the tool's file allows.
 #[test]
 fn a_page_is_read_from_listed_hosts_alone() {
-    let server = server();
     let canary = server();
+    let server = server();
     let place = rates(&server, ONE_DAY);
     server.plan([answer(200, None, r#"{"usd": 1.08, "asked_by": "s3cr3t-token"}"#)]);
     place.run(["run", "job.toml"]).ok();

@@ -48,8 +48,8 @@ fn whole_steps(account: &Account) -> Vec<Amount> {
 fn faults_that_pass_change_no_answer_and_are_booked_apart() {
     let Some(llama) = llama() else { return };
     let direct = Way::llama(llama, "openai");
-    let proxy = proxy(llama);
     let spoilt = proxy(llama);
+    let proxy = proxy(llama);
     let quiet = place(
         Way {
             url: &proxy.url(),

@@ -16,14 +16,15 @@ fn rank(package: &str) -> Option<u8> {
     Some(match package {
         "anthill-contracts" => 0,
         "anthill-text" | "anthill-otp" | "anthill-endpoint" => 1,
-        "anthill-policy" | "anthill-signals" | "anthill-store" | "anthill-models" | "anthill-tools"
-        | "anthill-programs" | "anthill-bundle" | "anthill-cluster" | "anthill-api" | "anthill-rules"
-        | "anthill-formats" | "anthill-mcp" | "anthill-embedder" => 2,
-        "anthill-brief" | "anthill-gossip" | "anthill-postgres" | "anthill-console" => 3,
-        "anthill-actors" | "anthill-knowledge" => 4,
-        "anthill-supervisors" => 5,
-        "anthill-daemon" => 6,
-        "anthill" => 7,
+        "anthill-documents" => 2,
+        "anthill-scheduling" | "anthill-signals" | "anthill-store" | "anthill-models" | "anthill-tools"
+        | "anthill-programs" | "anthill-bundle" | "anthill-fleet" | "anthill-api" | "anthill-rules"
+        | "anthill-formats" | "anthill-mcp" | "anthill-embedder" => 3,
+        "anthill-brief" | "anthill-gossip" | "anthill-postgres" | "anthill-console" => 4,
+        "anthill-actors" | "anthill-knowledge" => 5,
+        "anthill-supervisors" => 6,
+        "anthill-daemon" => 7,
+        "anthill" => 8,
         _ => return None,
     })
 }
@@ -54,7 +55,7 @@ fn breach(from: &str, to: &Dependency) -> Option<String> {
     }
     let allowed = match rank(from) {
         Some(source) => target < source,
-        None => OF_TESTS.contains(&from) && target < 6,
+        None => OF_TESTS.contains(&from) && target < 7,
     };
     (!allowed).then(|| format!("must not depend on `{}`", to.name))
 }
@@ -98,10 +99,10 @@ fn an_edge_off_the_arrow_is_found() {
         "anthill-store",
         vec![
             edge("anthill-contracts", None),
-            edge("anthill-policy", None),
+            edge("anthill-scheduling", None),
             edge(KIT, Some("dev")),
         ],
-        &["anthill-store: must not depend on `anthill-policy`"],
+        &["anthill-store: must not depend on `anthill-scheduling`"],
     );
     check(
         "anthill-actors",

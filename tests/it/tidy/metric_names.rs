@@ -57,16 +57,15 @@ pub(super) fn metrics(source: &Source) -> Vec<Metric> {
         .collect()
 }
 
-/// The crate's word in its metrics: its folder. The metrics of `otp` were released under the name of `supervisors`.
+/// Returns the prefix of a crate's metrics: its folder, or the name under which they were released.
 fn crate_word(path: &str) -> &str {
-    if path.starts_with("runtime/otp/") {
-        return "supervisors";
+    match path.strip_prefix("runtime/").unwrap_or(path).split('/').next() {
+        Some("otp") => "supervisors",
+        Some("fleet") => "cluster",
+        Some("scheduling") => "policy",
+        Some("documents") => "tools",
+        folder => folder.unwrap_or(path),
     }
-    path.strip_prefix("runtime/")
-        .unwrap_or(path)
-        .split('/')
-        .next()
-        .unwrap_or(path)
 }
 
 /// What is wrong with a name, if anything.

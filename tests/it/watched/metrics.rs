@@ -224,7 +224,7 @@ const UNMOVED: [(&str, &str, &str); 39] = [
     (
         "anthill_cluster_dropped_frames_total",
         "a link that is full",
-        "runtime/cluster/src/link/tests.rs::what_waits_has_a_bound_in_frames_and_in_bytes",
+        "runtime/fleet/src/link/tests.rs::what_waits_has_a_bound_in_frames_and_in_bytes",
     ),
     (
         "anthill_daemon_build_info",

@@ -8,7 +8,7 @@ use anthill_contracts::job::budget::Amount;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::cluster::{Acquisition, Assignment, Claim, Resources};
 use anthill_contracts::ports::model::WorstCase;
-use anthill_policy::chunks::Lack;
+use anthill_scheduling::chunks::Lack;
 use anthill_store::journal::JournalHead;
 
 use super::{STORM_MS, World};

@@ -7,8 +7,8 @@ use anthill_contracts::job::budget::{Limits, Usd};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::cluster::{NodeCard, Polled};
 use anthill_contracts::ports::operations::PeriodLimits;
-use anthill_policy::chunks::Chunk;
-use anthill_policy::lease::{Contact, NodeLease, control_version, is_applied_everywhere};
+use anthill_scheduling::chunks::Chunk;
+use anthill_scheduling::lease::{Contact, NodeLease, control_version, is_applied_everywhere};
 
 use super::jobs::usd;
 use super::{Bug, World};

@@ -7,7 +7,7 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, NodeId};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::cluster::Departure;
-use anthill_policy::chunks::Account;
+use anthill_scheduling::chunks::Account;
 use anthill_store::journal::{FrameHeader, JournalHead, chain};
 use anthill_store::ownership::Tables;
 

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anthill_cluster::Class;
 use anthill_contracts::knowledge::signal::{BundleClass, Origin};
+use anthill_fleet::Class;
 use anthill_signals::facts::fact::{CellKey, Fact, ScopeId, Target};
 use anthill_signals::facts::visibility::RUNS_TO_LEAVE;
 

@@ -7,8 +7,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use anthill_cluster::membership::{Action, LinkId, Opened};
-use anthill_cluster::{Class, Frame};
+use anthill_fleet::membership::{Action, LinkId, Opened};
+use anthill_fleet::{Class, Frame};
 use anthill_gossip::Send as Message;
 
 use super::node::ARRIVALS_MAX;

@@ -8,12 +8,12 @@ use std::mem;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use anthill_cluster::membership::{Certificates, Membership, MembershipArguments};
-use anthill_cluster::{Enrolled, Member, Revocation};
 use anthill_contracts::id::TenantId;
 use anthill_contracts::knowledge::signal::Origin;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::fleet::{PeerCard, Signatures};
+use anthill_fleet::membership::{Certificates, Membership, MembershipArguments};
+use anthill_fleet::{Enrolled, Member, Revocation};
 use anthill_gossip::{Config, Gossip, Outgoing, Output, Peer, Pending, Send as Message};
 use anthill_kit::node_key::NodeKey;
 use anthill_signals::base::{KnowledgeBase, Opening};

@@ -1,6 +1,5 @@
 //! The storm: what nodes are asked to do, and what befalls them.
 
-use anthill_cluster::Revocation;
 use anthill_contracts::id::{JobId, ReceiptId, ScopePath, SignalId, TaskId};
 use anthill_contracts::knowledge::recall::RunReport;
 use anthill_contracts::knowledge::signal::{
@@ -8,6 +7,7 @@ use anthill_contracts::knowledge::signal::{
     SignalBody, Trigger, Visibility,
 };
 use anthill_contracts::ports::clock::Timestamp;
+use anthill_fleet::Revocation;
 use anthill_signals::base::{Contribution, Revocation as Unwanted};
 use anthill_signals::facts::fact::Why;
 

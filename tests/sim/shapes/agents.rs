@@ -260,7 +260,7 @@ impl World {
             called.unwrap_or_else(asked),
             blob_of(&agent.seq),
         );
-        agent.seq = agent.seq + 1;
+        agent.seq += 1;
         agent.is_asking = false;
         self.say(no, news);
     }

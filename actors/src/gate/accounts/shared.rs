@@ -1,4 +1,4 @@
-//! Budgets in a cluster: this node's [chunks](anthill_policy::chunks), and the task that exchanges them with the account rows.
+//! Budgets in a cluster: this node's [chunks](anthill_scheduling::chunks), and the task that exchanges them with the account rows.
 //!
 //! Calls never query the store. One that finds no room waits for the task, so an outage delays calls and refuses none.
 
@@ -14,8 +14,8 @@ use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore};
 use anthill_contracts::ports::model::WorstCase;
 use anthill_contracts::ports::operations::PeriodLimits;
 use anthill_contracts::ports::store::{Costs, Store, StoreError};
-use anthill_policy::chunks::{Account, Chunk, Count, Lack};
-use anthill_policy::periods::{Period, Shortage};
+use anthill_scheduling::chunks::{Account, Chunk, Count, Lack};
+use anthill_scheduling::periods::{Period, Shortage};
 use futures::{StreamExt as _, stream};
 use tokio::sync::Notify;
 use tokio::time::{self, MissedTickBehavior};

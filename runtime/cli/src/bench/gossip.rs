@@ -10,9 +10,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use anthill_cluster::metrics::BYTES;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
+use anthill_fleet::metrics::BYTES;
 use metrics_exporter_prometheus::PrometheusHandle;
 use serde::Serialize;
 use tokio::time::sleep;

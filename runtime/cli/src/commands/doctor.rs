@@ -19,9 +19,9 @@ use anthill_contracts::ports::sources::{Listing, Sources as _};
 use anthill_contracts::ports::store::Close;
 use anthill_contracts::ports::workspace::WITHOUT_VIEW;
 use anthill_daemon::static_model::StaticModelSource;
+use anthill_documents::SourceLimits;
 use anthill_models::Registry;
 use anthill_programs::Holds;
-use anthill_tools::inputs::SourceLimits;
 use rustix::process::{Resource, getrlimit};
 use serde::Serialize;
 use serde_json::json;
@@ -336,7 +336,7 @@ fn integrity(dir: &Path) -> Check {
 
 /// Reports fleet credentials that cannot be used.
 fn fleet_credentials(dir: &Path, clock: &Arc<dyn Clock>) -> Option<Check> {
-    let opened = anthill_cluster::Credentials::open(&dir.join(anthill_cluster::FOLDER), Arc::clone(clock));
+    let opened = anthill_fleet::Credentials::open(&dir.join(anthill_fleet::FOLDER), Arc::clone(clock));
     opened.err().map(|problem| Check::failed("fleet", problem))
 }
 

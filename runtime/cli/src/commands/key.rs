@@ -9,7 +9,7 @@ use anthill_contracts::knowledge::signal::EvidenceClass;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::identity::{KeyControl, KeyRequest, KeyRow, Role};
 use anthill_contracts::ports::store::StoreError;
-use anthill_policy::key::KeyText;
+use anthill_scheduling::key::KeyText;
 use clap::builder::{EnumValueParser, TypedValueParser as _};
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;

@@ -7,13 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use anthill_cluster::{Credentials, FOLDER, is_of_cluster, join, keep_listen};
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{TenantId, is_name};
 use anthill_contracts::job::budget::Millis;
 use anthill_contracts::ports::colony::Colony;
 use anthill_contracts::ports::fleet::{ClusterNode, FleetNode, JoinTokenRequest, LinkState, RevokedNode};
 use anthill_contracts::ports::identity::Caller;
+use anthill_fleet::{Credentials, FOLDER, is_of_cluster, join, keep_listen};
 use anthill_store::ControlDb;
 use clap::{Args, Subcommand};
 use serde_json::json;

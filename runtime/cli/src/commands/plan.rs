@@ -60,7 +60,7 @@ async fn forecast_of(setting: &Setting, mut spec: JobSpec) -> Result<Forecast, F
     let roles = bundles::of_job(&spec)?;
     if let Some(place) = Workplace::with_daemon(setting).await? {
         let spec = place
-            .addressed(spec, &**roles.bundle(), &*connect::record_dir(setting))
+            .addressed(spec, roles.bundle(), &connect::record_dir(setting))
             .await?;
         return Ok(place.control.forecast(spec).await?);
     }

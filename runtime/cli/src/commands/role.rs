@@ -273,8 +273,8 @@ async fn tell(
         for task in tasks {
             match transcript::print(
                 jobs,
-                &*job_id.to_string(),
-                &*task.task_id.to_string(),
+                &job_id.to_string(),
+                &task.task_id.to_string(),
                 None,
                 console,
             )

@@ -15,7 +15,7 @@ use anthill_contracts::knowledge::verdict::{JobVerdict, lesson_text};
 use anthill_contracts::ports::colony::JobReads;
 use anthill_contracts::ports::sources::Sources as _;
 use anthill_daemon::table_file::{self, unescaped};
-use anthill_tools::inputs::SourceLimits;
+use anthill_documents::SourceLimits;
 use serde_json::{Value, json};
 
 use super::{Common, prefix};

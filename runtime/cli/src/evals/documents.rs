@@ -13,7 +13,7 @@ use anthill_contracts::job::document::{DocumentKind, Encoding};
 use anthill_contracts::job::extracted;
 use anthill_contracts::job::spec::{InputSpec, JobSpec};
 use anthill_contracts::ports::sources::{Document, Sources as _};
-use anthill_tools::inputs::{FolderSources, SourceLimits};
+use anthill_documents::{FolderSources, SourceLimits};
 use serde_json::Value;
 
 use crate::boot;

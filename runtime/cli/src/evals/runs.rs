@@ -124,8 +124,7 @@ impl<'a> Matrix<'a> {
         let folder = tempfile::tempdir().map_err(|error| UserError::new(&codes::DATA_NOT_WRITABLE, error))?;
         let lot = lot(self.seed, trouble.as_str());
         let copies = folder.path().join("documents");
-        let Some((job, path)) =
-            documents::with_order(&self.eval.job, &*config.data.dir, &*copies, lot).await?
+        let Some((job, path)) = documents::with_order(&self.eval.job, &config.data.dir, &copies, lot).await?
         else {
             let run = EvalRun::without_job(&self.eval.name, trouble, NO_PROSE);
             return Ok(Some(run));

@@ -4,7 +4,7 @@ use anthill_contracts::job::document::SkipReason;
 use anthill_contracts::job::spec::InputSpec;
 use anthill_contracts::ports::sources::Sources as _;
 use anthill_daemon::own_output::{config_of, known, left_out};
-use anthill_tools::inputs::{FolderSources, SourceLimits};
+use anthill_documents::{FolderSources, SourceLimits};
 
 use super::*;
 

@@ -3,7 +3,7 @@
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::budget::Millis;
-use anthill_policy::degrade::DegradeRule;
+use anthill_scheduling::degrade::DegradeRule;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -666,7 +666,7 @@ fn fleet(ground: &Ground, config: &Config, own: &OwnNode, cluster: &Cluster) -> 
     let join = |enrollment| ClusterFleet::new(cluster.clone(), enrollment, Arc::clone(&ground.control) as _);
     FleetService::new(FleetParts {
         shared: own.enrollment.clone().map(join),
-        folder: ground.data_dir.join(anthill_cluster::FOLDER),
+        folder: ground.data_dir.join(anthill_fleet::FOLDER),
         config: config.fleet.clone(),
         knowledge: own.node.knowledge().clone(),
         models: Arc::clone(&own.models),

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use anthill_cluster::{Credentials, FOLDER};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::SignalId;
@@ -14,6 +13,7 @@ use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::control::{ControlSpace, ControlStore as _};
 use anthill_contracts::ports::fleet::LinkState;
 use anthill_contracts::ports::identity::{Caller, KeyRow};
+use anthill_fleet::{Credentials, FOLDER};
 use anthill_signals::facts::codec;
 use anthill_signals::facts::fact::{Fact, Target};
 use anthill_store::ControlDb;

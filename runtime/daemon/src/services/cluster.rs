@@ -15,7 +15,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::NodeId;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::cluster::{Coordinator, Departure, NodeCard, Polled};
-use anthill_policy::lease::NodeLease;
+use anthill_scheduling::lease::NodeLease;
 use anthill_store::ownership::MemoryCoordinator;
 use futures::FutureExt as _;
 use tokio::sync::{Notify, watch};

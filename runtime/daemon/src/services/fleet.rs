@@ -14,7 +14,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use anthill_cluster::{Credentials, Links, LinksArguments, kept_listen, lacks_certificate};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
@@ -26,6 +25,7 @@ use anthill_contracts::ports::fleet::{
 };
 use anthill_contracts::ports::identity::{Caller, Role};
 use anthill_contracts::ports::transport::Transport;
+use anthill_fleet::{Credentials, Links, LinksArguments, kept_listen, lacks_certificate};
 use anthill_knowledge::{ExchangeArguments, KnowledgeHandle};
 use anthill_models::Registry;
 use futures::future::BoxFuture;
@@ -209,7 +209,7 @@ impl FleetService {
             return Some("it cannot listen at its fleet address; the log has the details".to_owned());
         }
         let folder = self.0.parts.folder.display().to_string();
-        let message = problem.message.replace(&folder, anthill_cluster::FOLDER);
+        let message = problem.message.replace(&folder, anthill_fleet::FOLDER);
         Some(format!("{}: {message}", problem.code.id))
     }
 

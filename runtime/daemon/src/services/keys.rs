@@ -24,7 +24,7 @@ use anthill_contracts::ports::identity::{
 };
 use anthill_contracts::ports::operations::AuditEntry;
 use anthill_contracts::{codes, stored};
-use anthill_policy::key::{KeyParts, KeyText};
+use anthill_scheduling::key::{KeyParts, KeyText};
 use anthill_store::ControlDb;
 use futures::future::BoxFuture;
 use rustix::process::geteuid;

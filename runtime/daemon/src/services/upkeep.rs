@@ -16,8 +16,8 @@ use anthill_contracts::ports::operations::{
     AuditEntry, Collection, CollectionRequest, Finalized, Health, Reloaded, Upkeep,
 };
 use anthill_models::Registry;
-use anthill_policy::periods::nearly_spent;
 use anthill_postgres::Database;
+use anthill_scheduling::periods::nearly_spent;
 
 use crate::certificate::DaemonCertificate;
 use crate::config::LiveConfig;

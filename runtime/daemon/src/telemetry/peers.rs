@@ -38,7 +38,7 @@ fn render(peers: &[Peer]) -> String {
     }
     let recorder = PrometheusBuilder::new().build_recorder();
     metrics::with_local_recorder(&recorder, || {
-        anthill_cluster::metrics::describe();
+        anthill_fleet::metrics::describe();
         anthill_knowledge::metrics::describe();
         for (index, peer) in peers.iter().enumerate() {
             let label = if index < LABELS_MAX {
@@ -47,7 +47,7 @@ fn render(peers: &[Peer]) -> String {
                 OTHER
             };
             anthill_knowledge::metrics::missing_facts(label.into(), peer.missing_facts);
-            anthill_cluster::metrics::peer_round_trip(label.into(), peer.round_trip);
+            anthill_fleet::metrics::peer_round_trip(label.into(), peer.round_trip);
         }
     });
     // Describing also starts other metrics at zero.

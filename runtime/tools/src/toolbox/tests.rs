@@ -9,7 +9,7 @@ use anthill_contracts::ports::sources::SourcesRef;
 use serde_json::json;
 
 use super::*;
-use crate::inputs::{FolderSources, SourceLimits};
+use anthill_documents::{FolderSources, SourceLimits};
 
 /// A folder as the inputs of a job, and a toolbox over it.
 pub(super) struct Bench {

@@ -21,9 +21,9 @@ use serde_json::Value;
 use self::bash::{Bash, Shell};
 use self::edits::{EditFile, ShowChanges, WriteFile};
 use super::arguments::Arguments;
-use crate::workspace::mask::Project;
-use crate::workspace::tree::{Changes, Tree, encode};
-use crate::workspace::{apply, merge, patch};
+use anthill_documents::workspace::mask::Project;
+use anthill_documents::workspace::tree::{Changes, Tree, encode};
+use anthill_documents::workspace::{apply, merge, patch};
 
 mod bash;
 mod edits;

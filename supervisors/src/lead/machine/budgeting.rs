@@ -6,7 +6,7 @@ use anthill_contracts::job::budget::{Amount, Dimension, Usd};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::step::{FAILED_TRIES, StepKind};
 use anthill_contracts::job::task::ReasonCode;
-use anthill_policy::ledger::{LimitOwner, Refusal};
+use anthill_scheduling::ledger::{LimitOwner, Refusal};
 
 use super::ending::LeadState;
 use super::messages::LeadStep;

@@ -17,7 +17,7 @@ use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::knowledge::recall::Cut;
 use anthill_contracts::knowledge::signal::Outcome;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_policy::ledger::{Refusal, Reserved};
+use anthill_scheduling::ledger::{Refusal, Reserved};
 
 use super::assignment::receipt_of;
 use super::bugs::LeadBugs;

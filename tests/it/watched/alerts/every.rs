@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anthill_cluster::Credentials;
 use anthill_contracts::alerts;
 use anthill_contracts::ports::clock::{Clock, SystemClock, Timestamp};
+use anthill_fleet::Credentials;
 use anthill_kit::certificates::Authority;
 use anthill_kit::cli::{Workplace, golden_table};
 use anthill_kit::counterparts::missing;
@@ -310,7 +310,7 @@ fn expire(place: &Workplace) {
     install(place, &issue(&Authority::generate(), 10));
     let begin = ["node", "ca", "init", "--name", "one", "--listen", "127.0.0.1:0"];
     place.run(begin).ok();
-    let fleet = place.path(".anthill").join(anthill_cluster::FOLDER);
+    let fleet = place.path(".anthill").join(anthill_fleet::FOLDER);
     let clock: Arc<dyn Clock> = Arc::new(Earlier(SystemClock::new()));
     let known = Credentials::open(&fleet, Arc::clone(&clock)).expect("it can be read");
     let number = known.expect("it was made").node();

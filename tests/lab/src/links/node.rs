@@ -10,12 +10,12 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use anthill_cluster::{Credentials, Links, LinksArguments, Rights, join};
 use anthill_contracts::ports::clock::{Clock, SystemClock, Timestamp};
 use anthill_contracts::ports::fleet::{
     MEMBERS_MAX, PeerAnswer, PeerCard, PeerDesk, PeerEvents, PeerQuestion,
 };
 use anthill_contracts::ports::transport::Transport as _;
+use anthill_fleet::{Credentials, Links, LinksArguments, Rights, join};
 use anthill_gossip::{Config, Gossip, Output};
 use futures::future::BoxFuture;
 use serde::Serialize;

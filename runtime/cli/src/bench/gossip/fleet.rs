@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use anthill_cluster::{Credentials, FOLDER, Links, LinksArguments, Rights, join};
 use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
@@ -25,6 +24,7 @@ use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::fleet::{PeerCard, PeerEvents};
 use anthill_contracts::ports::knowledge::{Knowledge as _, KnowledgeError, KnowledgeStore};
 use anthill_contracts::ports::transport::Transport;
+use anthill_fleet::{Credentials, FOLDER, Links, LinksArguments, Rights, join};
 use anthill_knowledge::{Builtin, ExchangeArguments, KnowledgeArguments, KnowledgeHandle, Params};
 use anthill_signals::base::Contribution;
 use anthill_store::{KnowledgeDb, MemoryKnowledge, StoreOptions};

@@ -6,7 +6,7 @@ use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::colony::Colony;
 use anthill_contracts::ports::fleet::{FleetNode, LinkState};
 use anthill_contracts::ports::operations::{Degradation, Health, Hold, IdentityProvider, Scope, TenantRow};
-use anthill_policy::periods::nearly_spent;
+use anthill_scheduling::periods::nearly_spent;
 
 use super::{Check, Verdict, show};
 use crate::call::Call;

@@ -8,7 +8,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::cluster::{Poll, Polled};
 use anthill_contracts::ports::control::ControlSpace;
 use anthill_contracts::ports::store::StoreError;
-use anthill_policy::lease::{control_version, is_applied_everywhere};
+use anthill_scheduling::lease::{control_version, is_applied_everywhere};
 use futures::future::{BoxFuture, join_all};
 use tokio::time::timeout;
 use tracing::{info, warn};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anthill_contracts::ports::cluster::Polled;
 use anthill_contracts::ports::store::StoreError;
-use anthill_policy::lease::{Contact, NodeLease};
+use anthill_scheduling::lease::{Contact, NodeLease};
 use futures::FutureExt as _;
 use metrics::{counter, gauge};
 use tokio::time::{sleep, timeout};

@@ -11,10 +11,10 @@ use anthill_contracts::id::TenantId;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::files::{FileKey, FileKind, FileStore};
 use anthill_contracts::ports::sources::{SourceError, SourcesRef};
+use anthill_documents::SourceLimits;
 use anthill_postgres::Database;
 use anthill_store::UploadFolder;
 use anthill_supervisors::node::OpenSources;
-use anthill_tools::inputs::SourceLimits;
 use futures::executor::block_on;
 
 use super::{CACHE, Files};

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use anthill_cluster::{Credentials, Enrollment, FOLDER, Roster};
 use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::control::ControlStore;
 use anthill_contracts::ports::knowledge::{FactArchive, KnowledgeStore};
+use anthill_fleet::{Credentials, Enrollment, FOLDER, Roster};
 use anthill_knowledge::{Archive, archive_store, claim_node_number};
 use anthill_postgres::Database;
 use anthill_postgres::facts::PgFacts;

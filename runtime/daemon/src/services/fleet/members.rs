@@ -4,7 +4,6 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use anthill_cluster::{Credentials, Rights};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
@@ -12,6 +11,7 @@ use anthill_contracts::ports::control::ControlStore;
 use anthill_contracts::ports::fleet::{FleetNode, JoinToken, JoinTokenRequest, LinkState, RevokedNode};
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::operations::AuditEntry;
+use anthill_fleet::{Credentials, Rights};
 use tokio::task::spawn_blocking;
 
 use super::{no_fleet, number};

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anthill_cluster::{Enrollment, Roster};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::NodeId;
@@ -17,6 +16,7 @@ use anthill_contracts::ports::fleet::{
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::knowledge::Knowledge as _;
 use anthill_contracts::ports::operations::AuditEntry;
+use anthill_fleet::{Enrollment, Roster};
 use anthill_knowledge::KnowledgeHandle;
 use tokio::sync::watch;
 use tokio::time::sleep;

@@ -1,12 +1,12 @@
 //! Erasures that a node of a cluster has missed. It applies them before it is ready.
 
-use anthill_cluster::Roster;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::event::PROMPTS_FORMAT;
 use anthill_contracts::ports::cluster::NodeCard;
 use anthill_contracts::ports::control::ControlSpace;
 use anthill_contracts::stored;
+use anthill_fleet::Roster;
 use anthill_signals::base::Teachers;
 
 use super::Collector;

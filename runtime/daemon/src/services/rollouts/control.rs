@@ -11,7 +11,7 @@ use anthill_contracts::ports::identity::{Caller, Role};
 use anthill_contracts::ports::rollouts::{
     Rollout, RolloutControl, RolloutRequest, RolloutState, ShadowReport, Tally,
 };
-use anthill_policy::rollout::{Course, stages};
+use anthill_scheduling::rollout::{Course, stages};
 use anthill_text::line::shortened;
 
 use super::record::{Record, Subject};

@@ -3,7 +3,7 @@
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::ports::rollouts::RolloutState;
-use anthill_policy::rollout::Course;
+use anthill_scheduling::rollout::Course;
 use serde::{Deserialize, Serialize};
 
 use crate::services::bundles::Versions;

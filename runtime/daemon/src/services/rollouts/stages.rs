@@ -7,7 +7,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::rollouts::Tally;
 use anthill_contracts::ports::store::{JobFilter, JobRow, JobStatus, StoreError};
-use anthill_policy::rollout::{Closing, Course};
+use anthill_scheduling::rollout::{Closing, Course};
 use tracing::warn;
 
 use super::outcomes::{has_outcome, score_of, trial_of};

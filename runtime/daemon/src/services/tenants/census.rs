@@ -16,7 +16,7 @@ use anthill_contracts::labels;
 use anthill_contracts::ports::calls::OpenCalls;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::store::{OpenJobs, StoreError};
-use anthill_policy::periods::{Period, share_spent};
+use anthill_scheduling::periods::{Period, share_spent};
 use tokio::sync::watch;
 use tokio::time::{self, MissedTickBehavior};
 use tracing::debug;

@@ -16,8 +16,8 @@ use serde::Deserialize;
 use tokio::sync::Mutex;
 
 use super::site::Site;
-use crate::workspace::mask::Project;
-use crate::workspace::tree::{Changes, Tree};
+use anthill_documents::workspace::mask::Project;
+use anthill_documents::workspace::tree::{Changes, Tree};
 
 /// Maximum length of a command. Linux limits one argument to 128 KiB.
 const COMMAND_BYTES_MAX: usize = 100_000;

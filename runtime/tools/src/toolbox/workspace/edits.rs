@@ -8,9 +8,9 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::toolbox::output::Capped;
-use crate::workspace::ignored::IgnoreRules;
-use crate::workspace::patch::patch;
-use crate::workspace::tree::{Changes, DEPTH_MAX, Entry, Kind, Tree, check_file, is_git};
+use anthill_documents::workspace::ignored::IgnoreRules;
+use anthill_documents::workspace::patch::patch;
+use anthill_documents::workspace::tree::{Changes, DEPTH_MAX, Entry, Kind, Tree, check_file, is_git};
 
 /// Maximum length of a path, and of one name in it.
 const PATH_BYTES_MAX: [usize; 2] = [1024, 255];

@@ -10,9 +10,9 @@ use anthill_contracts::ports::program::{Process, Program, ProgramFiles, Variable
 use anthill_contracts::ports::workspace::{StartError, View, WITHOUT_VIEW, WorkDirectory, WorkspacePrograms};
 use anthill_text::name;
 
-use crate::workspace::checkout::Checkout;
-use crate::workspace::mask::{Mask, Project};
-use crate::workspace::tree::{Changes, Tree};
+use anthill_documents::workspace::checkout::Checkout;
+use anthill_documents::workspace::mask::{Mask, Project};
+use anthill_documents::workspace::tree::{Changes, Tree};
 
 /// A copy on disk, with what else lasts between its commands.
 pub(super) struct Site {

@@ -5,7 +5,7 @@ use anthill_contracts::ports::workspace::WorkDirectory;
 use serde_json::json;
 
 use super::*;
-use crate::workspace::tree::{Entry, Kind};
+use anthill_documents::workspace::tree::{Entry, Kind};
 
 /// A machine without a sandbox.
 struct Unconfined;

@@ -13,7 +13,7 @@ async fn walk(wall: &Wall, mut query: CallAuditQuery) -> (Vec<AuditedCall>, usiz
     loop {
         let CallAudit { rows, next } = page(wall, query.clone()).await.expect("a page");
         calls.extend(rows);
-        pages = pages + 1;
+        pages += 1;
         query.after = next;
         if query.after.is_none() {
             return (calls, pages);

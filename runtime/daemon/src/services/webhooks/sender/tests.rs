@@ -16,7 +16,7 @@ fn retries_back_off_and_end() {
     while let Some(due) = delivery.next_attempt(now, 0) {
         waits.push((due.0 - now.0) / 1000);
         now = due;
-        delivery.attempts = delivery.attempts + 1;
+        delivery.attempts += 1;
     }
     assert_eq!(
         (&waits[..3], waits.last(), now.0 / 3_600_000),

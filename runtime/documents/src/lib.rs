@@ -1,0 +1,576 @@
+//! A job's input documents on disk: the [`Sources`] port over folders and files.
+//!
+//! Documents are judged once and read in segments afterwards. Nothing but a whole file at its first look is ever
+//! held, and only one of those at a time, so the memory stays that of the largest file however many readers work
+//! at once. Mapping files into memory was rejected: it needs `unsafe`, and a file that shrinks would kill the
+//! process. Every offset is a byte of the file as stored on disk, whatever its encoding, or of its extracted text.
+
+use std::collections::{HashMap, HashSet};
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom};
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use ::metrics::counter;
+use anthill_contracts::digest::{Blob, Digest};
+use anthill_contracts::fault::UserError;
+use anthill_contracts::job::document::{DocumentSlice, Passage, Place, SkipReason, Skipped};
+use anthill_contracts::job::extracted::{Provenance, TextRef};
+use anthill_contracts::job::spec::{InputSpec, WorkSpec};
+use anthill_contracts::job::table::{Batches, TableHeader, TableRequest};
+use anthill_contracts::job::workspace::WorkspaceSpec;
+use anthill_contracts::ports::extractor::Extractor;
+use anthill_contracts::ports::sources::{Listing, LocatedQuote, SourceError, Sources};
+use anthill_text::quotation::Quotation;
+use anthill_text::{encoding, name};
+
+use self::decode::Decoded;
+use self::extraction::Extraction;
+use self::render::{Range, Rendering};
+use self::roots::{FILES_MAX, Roots, refusal};
+use self::scan::{Fingerprint, Scan, Segment, Verdict};
+use self::spread::{Page, Spread, Text};
+use crate::workspace::tree::Kind;
+
+pub use self::own::OwnOutput;
+
+mod cut;
+mod decode;
+mod extraction;
+mod format;
+mod gaps;
+mod location;
+pub mod metrics;
+mod own;
+mod parse;
+mod quote;
+pub mod reading;
+mod render;
+mod roots;
+mod scan;
+pub(crate) mod sniff;
+mod spread;
+mod table;
+mod window;
+pub mod workspace;
+
+/// Bounds on what is read at once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SourceLimits {
+    /// Files above this many bytes are skipped and named.
+    pub file_bytes_max: u64,
+    /// Longer documents are cut into chunks of about this many bytes; taken as at least
+    /// [`Self::CHUNK_BYTES_MIN`] and at most [`Self::CHUNK_BYTES_MAX`].
+    pub chunk_bytes: u64,
+}
+
+impl SourceLimits {
+    /// Smallest chunk; below it a paragraph would not fit.
+    pub const CHUNK_BYTES_MIN: u64 = 1024;
+    /// Largest chunk; readers hold one each.
+    pub const CHUNK_BYTES_MAX: u64 = 256 * 1024;
+
+    /// The limits that a spec's work section asks for.
+    pub const fn of(work: &WorkSpec) -> Self {
+        Self {
+            file_bytes_max: work.file_bytes_max,
+            chunk_bytes: work.chunk_bytes,
+        }
+    }
+
+    fn chunk(&self) -> usize {
+        let bytes = self
+            .chunk_bytes
+            .clamp(Self::CHUNK_BYTES_MIN, Self::CHUNK_BYTES_MAX);
+        usize::try_from(bytes).expect("the upper bound fits into any usize")
+    }
+}
+
+impl Default for SourceLimits {
+    fn default() -> Self {
+        Self::of(&WorkSpec::default())
+    }
+}
+
+/// Folders and files on disk as the inputs of one job.
+///
+/// With one input, paths are those below it; with several, each begins with the name of its input's folder or
+/// file (`name~2` where two have the same name). Hidden files and folders, whose names begin with a dot, are no part
+/// of an input; `.gitignore` files are not obeyed; symbolic links are named as skipped and never followed, except that
+/// an input itself may be reached over one.
+pub struct FolderSources {
+    roots: Roots,
+    limits: SourceLimits,
+    extraction: Option<Extraction>,
+    /// Mail files that an earlier release listed as plain text. The job's recorded offsets refer to the file.
+    unextracted: Mutex<HashSet<String>>,
+    judged: Mutex<HashMap<String, (Fingerprint, Verdict)>>,
+    /// The paths that were found when a file was named in another form.
+    names: Mutex<Option<Arc<[String]>>>,
+    /// Held while a whole file is in memory.
+    whole_file: Mutex<()>,
+}
+
+impl FolderSources {
+    /// Opens the inputs. Fails where one does not exist or a glob does not parse; what the inputs hold is looked
+    /// at by [`Sources::list`].
+    pub fn open(inputs: &[InputSpec], limits: SourceLimits) -> Result<Self, SourceError> {
+        Ok(Self {
+            roots: Roots::open(inputs)?,
+            limits,
+            extraction: None,
+            unextracted: Mutex::default(),
+            judged: Mutex::new(HashMap::new()),
+            names: Mutex::new(None),
+            whole_file: Mutex::new(()),
+        })
+    }
+
+    /// Replaces the names with which the paths of several inputs begin, for the inputs that have a label.
+    #[must_use]
+    pub fn labelled(mut self, labels: &[Option<&str>]) -> Self {
+        self.roots.label(labels);
+        self
+    }
+
+    /// The same inputs without what this program has written itself.
+    #[must_use]
+    pub fn without(mut self, own: OwnOutput) -> Self {
+        self.roots.leave_out(own);
+        self
+    }
+
+    /// Returns the paths and contents of the files that a workspace would hold, without its links.
+    pub fn workspace_files(&self, workspace: &WorkspaceSpec) -> Result<Vec<(String, Vec<u8>)>, SourceError> {
+        let files = self.roots.copy(workspace)?.0.into_iter();
+        let files = files.filter(|(_, entry)| entry.kind != Kind::Link);
+        Ok(files
+            .map(|(path, entry)| (path.to_string(), entry.bytes.clone()))
+            .collect())
+    }
+
+    /// Lists only the files that a workspace would hold.
+    #[must_use]
+    pub const fn obeying_ignore_files(mut self) -> Self {
+        self.roots.obeys_ignore_files = true;
+        self
+    }
+
+    /// Reads the files that `extractor` recognizes through their extracted text, which is held in an unlinked file in
+    /// `temporary`.
+    #[must_use]
+    pub fn with_extractor(mut self, extractor: Arc<dyn Extractor>, temporary: &Path) -> Self {
+        self.extraction = Some(Extraction::new(extractor, temporary));
+        self
+    }
+
+    /// Judges a file, from memory where it has not changed since the last time.
+    fn judge(&self, path: &str) -> Result<Verdict, SourceError> {
+        let (file, metadata) = self.roots.open_file(path)?;
+        let fingerprint = Fingerprint::of(&metadata);
+        if let Some(verdict) = self.known(path, fingerprint) {
+            return Ok(verdict);
+        }
+        let _alone = lock(&self.whole_file);
+        // Another reader may have judged it while this one waited.
+        if let Some(verdict) = self.known(path, fingerprint) {
+            return Ok(verdict);
+        }
+        let verdict = self.look(path, &file)?;
+        let unchanged = file
+            .metadata()
+            .is_ok_and(|now| Fingerprint::of(&now) == fingerprint);
+        if unchanged {
+            let mut judged = lock(&self.judged);
+            if judged.len() >= FILES_MAX {
+                judged.clear();
+            }
+            judged.insert(path.to_owned(), (fingerprint, verdict.clone()));
+        }
+        Ok(verdict)
+    }
+
+    fn stop_extracting(&self, path: &str) {
+        let _alone = lock(&self.whole_file);
+        lock(&self.unextracted).insert(path.to_owned());
+        lock(&self.judged).remove(path);
+    }
+
+    fn known(&self, path: &str, fingerprint: Fingerprint) -> Option<Verdict> {
+        let judged = lock(&self.judged);
+        let (known, verdict) = judged.get(path)?;
+        (*known == fingerprint).then(|| verdict.clone())
+    }
+
+    /// Reads a whole file and judges it; the caller holds `whole_file`.
+    fn look(&self, path: &str, file: &File) -> Result<Verdict, SourceError> {
+        let failed = |error: &io::Error| refusal(path, error);
+        let length = file.metadata().map_err(|error| failed(&error))?.len();
+        if length > self.limits.file_bytes_max {
+            return Ok(Verdict::Skipped(SkipReason::TooLarge));
+        }
+        let mut bytes = Vec::new();
+        bytes
+            .try_reserve_exact(usize::try_from(length).unwrap_or(usize::MAX))
+            .map_err(|_| roots::unreadable(path, "there is not enough memory for it"))?;
+        let bound = self.limits.file_bytes_max.saturating_add(1);
+        file.take(bound)
+            .read_to_end(&mut bytes)
+            .map_err(|error| failed(&error))?;
+        if bytes.len() as u64 >= bound {
+            return Ok(Verdict::Skipped(SkipReason::TooLarge));
+        }
+        counter!(metrics::FILE_BYTES).increment(bytes.len() as u64);
+        let chunk = self.limits.chunk();
+        let extraction = self
+            .extraction
+            .as_ref()
+            .filter(|_| !lock(&self.unextracted).contains(path));
+        let verdict = match extraction {
+            Some(extraction) if extraction.extractor.recognizes(path, &bytes) => {
+                scan::scan_extracted(path, bytes, chunk, extraction).map_err(|error| {
+                    tracing::warn!(%path, %error, "failed to extract or store the text of a document");
+                    roots::unreadable(path, &format!("its text cannot be extracted or stored: {error}"))
+                })?
+            }
+            _ => scan::scan(path, &bytes, chunk),
+        };
+        let outcome = match verdict {
+            Verdict::Document(_) => "document",
+            Verdict::Skipped(_) => "skipped",
+        };
+        counter!(metrics::FILES, "outcome" => outcome).increment(1);
+        Ok(verdict)
+    }
+
+    /// Opens what the offsets of a document refer to at `start`: its extracted text, or else its file.
+    fn content(
+        &self,
+        path: &str,
+        scan: Option<&Scan>,
+        start: u64,
+    ) -> Result<Box<dyn Read + '_>, SourceError> {
+        let spooled = scan.and_then(|scan| scan.spooled.as_ref());
+        if let Some((extraction, spooled)) = self.extraction.as_ref().zip(spooled) {
+            return Ok(Box::new(extraction.text(spooled, start)));
+        }
+        let (mut file, _) = self.roots.open_file(path)?;
+        file.seek(SeekFrom::Start(start))
+            .map_err(|error| refusal(path, &error))?;
+        Ok(Box::new(file))
+    }
+
+    /// Returns the header of the table row at a place, if there is one.
+    fn header(&self, path: &str, scan: &Scan, place: Place) -> Result<Option<String>, SourceError> {
+        let page = self.page(path, scan, &scan.segments[scan.segment_at(place.start)])?;
+        let renderings = page.renderings.iter();
+        let mut passages = renderings.flat_map(|rendering| passages_of(path, &page.decoded, rendering));
+        let row = passages.find(|passage| passage.start < place.end && place.start < passage.end);
+        Ok(row.and_then(|row| row.structure.header.filter(|header| *header != row.text)))
+    }
+
+    /// The text of one segment, as it was when its file was judged.
+    fn segment(&self, path: &str, scan: &Scan, segment: &Segment) -> Result<Decoded, SourceError> {
+        let changed = || SourceError::Changed {
+            path: path.to_owned(),
+        };
+        let content = self.content(path, Some(scan), segment.start)?;
+        let bytes = read_at_most(path, content, segment.end - segment.start)?;
+        if Digest::of(&bytes) != segment.digest {
+            return Err(changed());
+        }
+        Decoded::new(bytes, segment.start, scan.encoding).ok_or_else(changed)
+    }
+
+    /// A segment with its passages.
+    fn page(&self, path: &str, scan: &Scan, segment: &Segment) -> Result<Page, SourceError> {
+        let decoded = self.segment(path, scan, segment)?;
+        let renderings = parse::parse(scan.format, decoded.text(), &segment.context).renderings;
+        Ok(Page {
+            decoded,
+            renderings,
+            place: Place {
+                start: segment.start,
+                end: segment.end,
+            },
+        })
+    }
+
+    /// Looks for a quotation as the bytes it is, which leads to its segment without reading those before.
+    fn locate_bytes(
+        &self,
+        path: &str,
+        scan: &Scan,
+        wanted: &Quotation<'_>,
+    ) -> Result<Option<(Place, String)>, SourceError> {
+        // Where a character may be a part of another one, equal bytes prove nothing.
+        let is_sure = encoding::is_self_synchronous(scan.encoding);
+        let Some(needle) = encoding::encode(wanted.text(), scan.encoding).filter(|_| is_sure) else {
+            return Ok(None);
+        };
+        let around = spread::AROUND_BYTES as u64;
+        let mut looked_at = None;
+        let mut found = None;
+        let mut takes = |start: u64| {
+            let end = start + needle.len() as u64 + around;
+            let first = scan.segment_at(start.saturating_sub(around));
+            let last = scan.segment_at(end);
+            // Each stretch is looked at once, with all that it says.
+            if looked_at.replace((first, last)) != Some((first, last)) {
+                found = self.find_exactly(path, scan, first, last, wanted);
+            }
+            found.is_some()
+        };
+        let content = self.content(path, Some(scan), 0)?;
+        window::find(content, &needle, &mut takes).map_err(|error| refusal(path, &error))?;
+        found.transpose()
+    }
+
+    /// Where some segments of a document have the very letters of a quotation.
+    fn find_exactly(
+        &self,
+        path: &str,
+        scan: &Scan,
+        first: usize,
+        last: usize,
+        wanted: &Quotation<'_>,
+    ) -> Option<Result<(Place, String), SourceError>> {
+        let mut spread: Option<Spread> = None;
+        for segment in &scan.segments[first..=last] {
+            let page = match self.page(path, scan, segment) {
+                Ok(page) => page,
+                Err(error) => return Some(Err(error)),
+            };
+            spread = Some(match spread {
+                Some(before) => before.followed_by(page, usize::MAX),
+                None => Spread::new(page),
+            });
+        }
+        let before = first.checked_sub(1);
+        let before = before.map_or(Text::Nothing, |before| scan.text_behind(before));
+        let beside = (before, scan.text_behind(last));
+        spread?.find_exactly(wanted, beside).map(Ok)
+    }
+
+    /// Looks for a quotation as people read it.
+    fn locate_words(
+        &self,
+        path: &str,
+        scan: &Scan,
+        wanted: &Quotation<'_>,
+    ) -> Result<Option<(Place, String)>, SourceError> {
+        let mut spread: Option<Spread> = None;
+        for (number, segment) in scan.segments.iter().enumerate() {
+            let page = self.page(path, scan, segment)?;
+            let seen = match spread {
+                Some(before) => before.followed_by(page, spread::kept(wanted)),
+                None => Spread::new(page),
+            };
+            let beside = (seen.before(), scan.text_behind(number));
+            if let Some(found) = seen.find(wanted, beside) {
+                return Ok(Some(found));
+            }
+            spread = Some(seen);
+        }
+        Ok(None)
+    }
+
+    /// The paths of the inputs, as they were when they were last looked at.
+    fn names(&self) -> Result<Arc<[String]>, SourceError> {
+        if let Some(names) = lock(&self.names).as_ref() {
+            return Ok(Arc::clone(names));
+        }
+        let names: Arc<[String]> = self.roots.walk()?.files.into();
+        *lock(&self.names) = Some(Arc::clone(&names));
+        Ok(names)
+    }
+}
+
+impl Sources for FolderSources {
+    fn table(&self, request: &TableRequest) -> Result<(TableHeader, Batches), UserError> {
+        table::read(
+            &self.roots,
+            self.extraction.as_ref().map(|extraction| &*extraction.extractor),
+            request,
+        )
+    }
+
+    fn directory(&self) -> Option<&Path> {
+        self.roots.directory()
+    }
+
+    fn is_upload(&self) -> bool {
+        self.roots.is_upload()
+    }
+
+    fn selects(&self, path: &str, is_directory: bool) -> bool {
+        self.roots.selects(path, is_directory)
+    }
+
+    fn snapshot(&self, workspace: &WorkspaceSpec) -> Result<Vec<Blob>, SourceError> {
+        Ok(self.roots.copy(workspace)?.packs())
+    }
+
+    fn list(&self) -> Result<Listing, SourceError> {
+        self.list_until(&|_| false)
+    }
+
+    fn list_until(&self, is_enough: &dyn Fn(&Listing) -> bool) -> Result<Listing, SourceError> {
+        let walked = self.roots.walk()?;
+        *lock(&self.names) = Some(walked.files.clone().into());
+        let mut listing = Listing {
+            documents: Vec::new(),
+            skipped: walked.skipped,
+        };
+        for path in walked.files {
+            if is_enough(&listing) {
+                break;
+            }
+            let reason = match self.judge(&path) {
+                Ok(Verdict::Document(scan)) => {
+                    listing.skipped.extend(scan.gaps.skipped(&path));
+                    listing.documents.push(scan.document(path));
+                    continue;
+                }
+                Ok(Verdict::Skipped(reason)) => reason,
+                // It says nothing of the file.
+                Err(error @ SourceError::DescriptorsExhausted { .. }) => return Err(error),
+                // It was taken away while the inputs were listed: there is nothing to read and nothing to tell.
+                Err(SourceError::Missing { .. }) => continue,
+                Err(SourceError::Outside { .. }) => SkipReason::SymbolicLink,
+                Err(error) => {
+                    tracing::debug!(%path, %error, "an input file cannot be read");
+                    SkipReason::Unreadable
+                }
+            };
+            listing.skipped.push(Skipped { path, reason });
+        }
+        listing.documents.sort_by(|one, other| one.path.cmp(&other.path));
+        listing.skipped.sort_by(|one, other| one.path.cmp(&other.path));
+        Ok(listing)
+    }
+
+    fn read(&self, slice: &DocumentSlice) -> Result<Vec<Passage>, SourceError> {
+        let scan = match self.judge(&slice.path)? {
+            Verdict::Document(scan) if scan.digest == slice.digest => scan,
+            Verdict::Document(scan)
+                if scan
+                    .spooled
+                    .is_some_and(|text| text.with_file(slice.digest) == scan.digest) =>
+            {
+                self.stop_extracting(&slice.path);
+                return self.read(slice);
+            }
+            Verdict::Document(_) | Verdict::Skipped(_) => {
+                return Err(SourceError::Changed {
+                    path: slice.path.clone(),
+                });
+            }
+        };
+        let mut passages = Vec::new();
+        let overlaps = |segment: &&Segment| segment.start < slice.end && slice.start < segment.end;
+        for segment in scan.segments.iter().filter(overlaps) {
+            let decoded = self.segment(&slice.path, &scan, segment)?;
+            let parsed = parse::parse(scan.format, decoded.text(), &segment.context);
+            for rendering in &parsed.renderings {
+                passages.extend(passages_of(&slice.path, &decoded, rendering));
+            }
+        }
+        passages.retain(|passage| (slice.start..slice.end).contains(&passage.start));
+        if scan.spooled.is_some() {
+            passages.retain(|passage| gaps::note(&passage.text).is_none());
+        }
+        Ok(passages)
+    }
+
+    fn bytes(&self, path: &str, start: u64, bytes_max: u64) -> Result<Vec<u8>, SourceError> {
+        let scan = match self.extraction.as_ref().map(|_| self.judge(path)).transpose()? {
+            Some(Verdict::Document(scan)) => Some(scan),
+            Some(Verdict::Skipped(_)) | None => None,
+        };
+        read_at_most(path, self.content(path, scan.as_deref(), start)?, bytes_max)
+    }
+
+    /// Quotations below 8 characters (4 in scripts without spaces) or above 2000 are not looked for.
+    fn locate(&self, path: &str, quote: &str) -> Result<Option<LocatedQuote>, SourceError> {
+        let Verdict::Document(scan) = self.judge(path)? else {
+            return Ok(None);
+        };
+        let Some(wanted) = Quotation::new(quote) else {
+            return Ok(None);
+        };
+        let found = match self.locate_bytes(path, &scan, &wanted)? {
+            Some(found) => Some(found),
+            None => self.locate_words(path, &scan, &wanted)?,
+        };
+        Ok(found.map(|(place, quote)| LocatedQuote {
+            place,
+            quote,
+            encoding: scan.encoding,
+        }))
+    }
+
+    fn provenance(&self, path: &str, place: Place) -> Result<Provenance, SourceError> {
+        let Verdict::Document(scan) = self.judge(path)? else {
+            return Ok(Provenance::default());
+        };
+        let mut provenance = Provenance {
+            header: self.header(path, &scan, place)?,
+            ..Provenance::default()
+        };
+        if let Some((extraction, spooled)) = self.extraction.as_ref().zip(scan.spooled.as_ref()) {
+            let failed = |error| refusal(path, &error);
+            let locations = extraction.locations(spooled).map_err(failed)?;
+            let text = |start| extraction.text(spooled, start);
+            provenance.location = location::name(&locations, place, text).map_err(failed)?;
+            provenance.extracted = Some(TextRef::new(path, spooled.digest));
+        }
+        Ok(provenance)
+    }
+
+    fn resolve(&self, path: &str) -> Result<String, SourceError> {
+        if self.roots.open_file(path).is_ok() {
+            return Ok(path.to_owned());
+        }
+        let names = self.names()?;
+        let known: Vec<&str> = names.iter().map(String::as_str).collect();
+        Ok(name::resolve(&known, path).unwrap_or(path).to_owned())
+    }
+}
+
+fn read_at_most(path: &str, content: impl Read, bytes_max: u64) -> Result<Vec<u8>, SourceError> {
+    let mut bytes = Vec::new();
+    let read = content.take(bytes_max).read_to_end(&mut bytes);
+    read.map_err(|error| refusal(path, &error))?;
+    Ok(bytes)
+}
+
+fn passages_of(path: &str, decoded: &Decoded, rendering: &Rendering) -> Vec<Passage> {
+    let passage = |(text, range): (&str, Range)| {
+        let Place { start, end } = place(decoded, range);
+        Passage {
+            path: path.to_owned(),
+            start,
+            end,
+            text: text.to_owned(),
+            heading: rendering.heading.as_deref().map(str::to_owned),
+            structure: rendering.structure(),
+        }
+    };
+    rendering.pieces().into_iter().map(passage).collect()
+}
+
+fn place(decoded: &Decoded, (start, end): Range) -> Place {
+    Place {
+        start: decoded.start(start),
+        end: decoded.end(end),
+    }
+}
+
+/// The maps hold whole values only, so a panic elsewhere cannot have left them half changed.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests;

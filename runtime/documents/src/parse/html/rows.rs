@@ -1,0 +1,194 @@
+//! Table rows of HTML, `DocBook` and DITA. A row that only arranges a page is not data, and its cells stay prose.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::element::{Element, Span, ends_row, is_cell};
+use super::outline::{Item, Kind, Outline};
+use crate::parse::Page;
+use crate::parse::table::{self, Row, RowKind};
+
+/// In a table without a marked header, a cell of more bytes than this is a paragraph of a page layout.
+const CELL_BYTES_MAX: usize = 500;
+
+/// Merged cells are followed in this many columns.
+const MERGED_COLUMNS_MAX: usize = 64;
+
+/// Most bytes of merged cells that are repeated in one row of data.
+const REPEATED_BYTES_MAX: usize = 200;
+
+/// Merged cells that cover the next rows: their text and the number of those rows, by column.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Merged(BTreeMap<usize, (Arc<str>, u16)>);
+
+/// The content of a row.
+#[derive(Default)]
+struct Survey {
+    cells: usize,
+    header_cells: usize,
+    /// Whether a `<td>` has text.
+    has_data: bool,
+    holds: Holds,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Holds {
+    #[default]
+    Values,
+    /// Code, a long paragraph or several paragraphs in one cell.
+    Prose,
+    /// Headings or tables.
+    Page,
+}
+
+impl Survey {
+    /// Surveys the items that follow a row's start tag, up to the end of the row.
+    fn of(items: &[Item], outline: &Outline<'_>) -> Self {
+        let mut survey = Self::default();
+        let mut is_header = false;
+        let mut bytes = 0;
+        let mut is_parted = false;
+        for item in items {
+            match &item.kind {
+                Kind::Open(name) if &**name == "table" => return survey.holding(Holds::Page),
+                Kind::Open(name) | Kind::Close(name) if ends_row(name) => break,
+                Kind::Open(name) if is_cell(name) => {
+                    is_header = &**name == "th";
+                    bytes = 0;
+                    is_parted = false;
+                    survey.cells += 1;
+                    survey.header_cells += usize::from(is_header);
+                }
+                Kind::Open(name) => match Element::of(name) {
+                    Element::Heading if !is_header => return survey.holding(Holds::Page),
+                    Element::Lines => survey = survey.holding(Holds::Prose),
+                    element => is_parted |= bytes > 0 && element == Element::Block,
+                },
+                Kind::Text if outline.is_shown(outline.place(item)) => {
+                    bytes += item.range.1 - item.range.0;
+                    survey.has_data |= !is_header && !is_blank(&outline.text()[item.range.0..item.range.1]);
+                    if is_parted || bytes > CELL_BYTES_MAX {
+                        survey = survey.holding(Holds::Prose);
+                    }
+                }
+                _ => {}
+            }
+        }
+        survey
+    }
+
+    fn holding(mut self, holds: Holds) -> Self {
+        self.holds = self.holds.max(holds);
+        self
+    }
+}
+
+fn is_blank(text: &str) -> bool {
+    text.split("&nbsp;").all(|part| part.trim().is_empty())
+}
+
+/// A row of data that is being read.
+pub(super) struct OpenRow {
+    row: Row,
+    kind: RowKind,
+    /// The span of the open cell.
+    cell: Option<Span>,
+    /// The merged cells of the rows above.
+    above: Merged,
+    repeated_bytes: usize,
+}
+
+/// The part of a table in which a row is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Section {
+    Head,
+    Body,
+}
+
+impl OpenRow {
+    /// Starts the row whose start tag these items follow, unless it is part of a page layout.
+    pub(super) fn start(
+        items: &[Item],
+        outline: &Outline<'_>,
+        section: Section,
+        page: &mut Page,
+    ) -> Option<Self> {
+        let survey = Survey::of(items, outline);
+        let above = std::mem::take(&mut page.merged);
+        let is_marked = page.tables.has_marked_header();
+        let is_header = section == Section::Head || (survey.header_cells > 0 && !survey.has_data);
+        let is_alone = survey.cells + above.0.len() < 2;
+        let kind = match survey.holds {
+            Holds::Page => return None,
+            // A single wide cell is the title of a table or of a group of rows.
+            _ if survey.cells == 0 || (is_alone && (!is_marked || is_header)) => return None,
+            _ if is_header => RowKind::Header,
+            _ if is_marked || survey.header_cells > 0 => RowKind::Data,
+            Holds::Prose => return None,
+            Holds::Values => RowKind::Unmarked,
+        };
+        Some(Self {
+            row: Row::default(),
+            kind,
+            cell: None,
+            above,
+            repeated_bytes: 0,
+        })
+    }
+
+    /// Ends the open cell and starts the next one.
+    pub(super) fn start_cell(&mut self, span: Span, page: &mut Page) {
+        self.end_cell(page);
+        while self.above.0.contains_key(&self.row.column()) {
+            self.cover_column(page);
+        }
+        self.cell = Some(span);
+    }
+
+    /// Ends the row.
+    pub(super) fn end(mut self, page: &mut Page) {
+        self.end_cell(page);
+        while self.above.0.range(self.row.column()..).next().is_some() {
+            self.cover_column(page);
+        }
+        table::end_row(self.row, self.kind, page);
+    }
+
+    fn end_cell(&mut self, page: &mut Page) {
+        let Some(span) = self.cell.take() else {
+            return;
+        };
+        if span == Span::ONE {
+            return self.row.end_cell(page);
+        }
+        let first = self.row.column();
+        self.row.end_cell(page);
+        let text = Some(self.row.text_at(first)).filter(|text| text.len() <= REPEATED_BYTES_MAX);
+        let mut text: Arc<str> = text.unwrap_or_default().into();
+        for column in first..MERGED_COLUMNS_MAX.min(first + usize::from(span.columns)) {
+            if column > first {
+                // A label applies to each of its columns, but a value is not doubled.
+                if self.kind != RowKind::Header {
+                    text = Arc::default();
+                }
+                self.row.repeat(Arc::clone(&text));
+            }
+            if span.rows > 1 {
+                page.merged.0.insert(column, (Arc::clone(&text), span.rows - 1));
+            }
+        }
+    }
+
+    /// Fills the next column with the merged cell that covers it, if any.
+    fn cover_column(&mut self, page: &mut Page) {
+        let column = self.row.column();
+        let (text, rows) = self.above.0.remove(&column).unwrap_or_default();
+        if rows > 1 {
+            page.merged.0.insert(column, (Arc::clone(&text), rows - 1));
+        }
+        self.repeated_bytes += text.len();
+        // The header already has the labels of the rows above.
+        let is_shown = self.kind != RowKind::Header && self.repeated_bytes <= REPEATED_BYTES_MAX;
+        self.row.repeat(if is_shown { text } else { Arc::default() });
+    }
+}

@@ -1,0 +1,245 @@
+//! Rewrites the Markdown extensions of documentation sites as standard Markdown of the same length.
+//!
+//! An admonition or tab becomes a list item, so the parser reads its indented content as prose. Other markup is
+//! overwritten. Every remaining character keeps its position.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use super::{Open, closes, fence_of};
+use crate::parse::lines;
+
+/// Overwrites markup without indenting the line. Control characters never reach a passage.
+const FILLER: u8 = 1;
+
+/// Deepest indentation that is read as prose.
+const INDENT_MAX: usize = 64;
+
+/// The meaning of an indented block.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Indented {
+    /// It is code.
+    #[default]
+    Code,
+    /// It continues a list item or an admonition of the previous segment.
+    Continuation,
+    /// It is always prose, as in MDX.
+    Prose,
+}
+
+/// A rewritten text.
+pub(super) struct Rewritten<'a> {
+    pub(super) text: Cow<'a, str>,
+    /// The ends of lines that also end a passage, in ascending order.
+    pub(super) title_ends: Vec<usize>,
+    /// The meaning of an indented block at the start of the next segment.
+    pub(super) next: Indented,
+}
+
+/// Whether a name is that of a note, a warning or a similar box of prose.
+pub(in crate::parse) fn is_admonition(name: &str) -> bool {
+    let names = "admonition attention caution danger error hint important note seealso tip warning";
+    names.split(' ').any(|known| known.eq_ignore_ascii_case(name))
+}
+
+/// Rewrites a text that starts inside of these blocks.
+pub(super) fn rewrite(text: &str, open: Open) -> Rewritten<'_> {
+    let indented = open.indented;
+    let mut rewriter = Rewriter {
+        bytes: Cow::Borrowed(text.as_bytes()),
+        title_ends: Vec::new(),
+        indented,
+        starts_block: open.columns.is_none(),
+    };
+    let mut fence = None;
+    let mut next = indented;
+    let mut is_module = false;
+    for (start, line) in lines::of(text) {
+        let content = line.trim();
+        let line = line.trim_end();
+        if let Some(marker) = fence {
+            fence = fence.filter(|_| !closes(content.trim_start_matches(['>', ' ']), marker));
+            rewriter.starts_block = true;
+            continue;
+        }
+        let is_at_margin = line.len() == content.len() && (start > 0 || !open.is_in_line);
+        if !content.is_empty() && is_at_margin && indented != Indented::Prose {
+            rewriter.indented = Indented::Code;
+            next = if opens_container(content) {
+                Indented::Continuation
+            } else {
+                Indented::Code
+            };
+        }
+        let is_statement = ["import ", "export "].iter().any(|word| line.starts_with(word));
+        let starts_module = indented == Indented::Prose && rewriter.starts_block && is_statement;
+        is_module = !content.is_empty() && (is_module || starts_module);
+        if is_module {
+            rewriter.fill(start..start + line.len(), b' ');
+        } else {
+            rewriter.line(start..start + line.len() - content.len(), content);
+            let after_markers =
+                content.trim_start_matches(|sign: char| "-*+>.) ".contains(sign) || sign.is_ascii_digit());
+            fence = fence_of(after_markers).map(|(marker, _)| marker);
+        }
+    }
+    Rewritten {
+        text: match rewriter.bytes {
+            Cow::Borrowed(_) => Cow::Borrowed(text),
+            Cow::Owned(bytes) => {
+                Cow::Owned(String::from_utf8(bytes).expect("whole characters were replaced"))
+            }
+        },
+        title_ends: rewriter.title_ends,
+        next,
+    }
+}
+
+struct Rewriter<'a> {
+    bytes: Cow<'a, [u8]>,
+    title_ends: Vec<usize>,
+    indented: Indented,
+    /// Whether the previous line ended a block.
+    starts_block: bool,
+}
+
+impl Rewriter<'_> {
+    fn fill(&mut self, range: Range<usize>, byte: u8) {
+        self.bytes.to_mut()[range].fill(byte);
+    }
+
+    /// Rewrites a line outside of fences.
+    fn line(&mut self, indent: Range<usize>, content: &str) {
+        let start = indent.end;
+        let end = indent.end + content.len();
+        let is_tag = self.indented == Indented::Prose && is_component(content);
+        if content.is_empty()
+            || is_tag
+            || (indent.len() < 4 && is_shortcode(content))
+            || is_bare_container(content)
+        {
+            if !content.is_empty() {
+                self.fill(start..end, b' ');
+            }
+            self.starts_block = true;
+            return;
+        }
+        if std::mem::take(&mut self.starts_block) && self.indented != Indented::Code {
+            self.nest(indent);
+        }
+        if let Some(title) = admonition_title(content) {
+            self.fill(start..start + title.start, FILLER);
+            self.fill(start + title.end..end, FILLER);
+            self.bytes.to_mut()[start..start + 4].copy_from_slice(b"-   ");
+            self.title_ends.push(end);
+        } else if let Some(title) = container_title(content) {
+            self.fill(start..start + title.start, FILLER);
+            self.fill(start + title.end..end, FILLER);
+            self.title_ends.push(end);
+        } else if let Some(at) = anchor(content).or_else(|| alert(content)) {
+            self.fill(start + at..end, FILLER);
+        }
+    }
+
+    /// Turns indentation into the markers of nested list items, whose content is prose.
+    fn nest(&mut self, indent: Range<usize>) {
+        let is_spaces = self.bytes[indent.clone()].iter().all(|byte| *byte == b' ');
+        if is_spaces && (4..=INDENT_MAX).contains(&indent.len()) {
+            for at in (indent.start..indent.end - 1).step_by(2) {
+                self.bytes.to_mut()[at] = b'-';
+            }
+        }
+    }
+}
+
+fn opens_container(content: &str) -> bool {
+    let marker = content.split_once(' ').map_or("", |(marker, _)| marker);
+    let is_number = marker
+        .strip_suffix(['.', ')'])
+        .is_some_and(|number| number.parse::<u32>().is_ok());
+    is_number || matches!(marker, "-" | "*" | "+") || admonition_title(content).is_some()
+}
+
+/// Returns the title's range in a line of `MkDocs` such as `!!! note "Title"` or `=== "Tab"`.
+fn admonition_title(content: &str) -> Option<Range<usize>> {
+    let (marker, rest) = content.split_once(' ')?;
+    let is_tab = matches!(marker, "===" | "===+" | "===!");
+    if !is_tab && !matches!(marker, "!!!" | "???" | "???+") {
+        return None;
+    }
+    let (kind, title) = rest.split_once('"').unwrap_or((rest, ""));
+    let mut words = kind.split_whitespace();
+    let first = words.next();
+    if words.all(|word| matches!(word, "inline" | "end")) && (title.is_empty() || title.ends_with('"')) {
+        let end = content.len() - usize::from(!title.is_empty());
+        let is_named = first.is_some_and(|name| name.starts_with(char::is_alphabetic));
+        let is_valid = if is_tab {
+            first.is_none() && !title.is_empty()
+        } else {
+            is_named
+        };
+        return is_valid.then_some(content.len() - title.len()..end);
+    }
+    let (kind, title) = rest.split_once(' ')?;
+    (!is_tab && is_admonition(kind)).then(|| content.len() - title.len()..content.len())
+}
+
+/// Returns the title's range in a line of Docusaurus or `VitePress` such as `:::tip[Title]` or `::: tip Title`.
+fn container_title(content: &str) -> Option<Range<usize>> {
+    let kind = content.strip_prefix(":::")?.trim_start_matches([':', ' ']);
+    let title = kind.trim_start_matches(|sign: char| sign != ' ' && sign != '[');
+    // A dotted name is that of a documented object, and is kept.
+    let is_object = title.is_empty() && kind.contains('.') && !kind.starts_with('{');
+    let title = if is_object { kind } else { title };
+    let start = content.len() - title.len();
+    let is_bracketed = title.starts_with('[') && title.ends_with(']');
+    Some(start + usize::from(is_bracketed)..content.len() - usize::from(is_bracketed))
+}
+
+fn is_bare_container(content: &str) -> bool {
+    container_title(content).is_some_and(|title| title.is_empty())
+}
+
+/// Whether a line is only a tag of a template language: `{{< note >}}`, `{{% tab %}}` or `{% raw %}`.
+fn is_shortcode(content: &str) -> bool {
+    let pairs = [("{{<", ">}}"), ("{{%", "%}}"), ("{%", "%}")];
+    pairs
+        .iter()
+        .any(|(open, close)| is_enclosed(content, open, close))
+}
+
+/// Whether a line is only a tag of an MDX component, or a comment.
+fn is_component(content: &str) -> bool {
+    let is_named = content
+        .trim_start_matches(['<', '/'])
+        .starts_with(|first: char| first.is_ascii_uppercase());
+    (is_named && is_enclosed(content, "<", ">")) || is_enclosed(content, "{/*", "*/}")
+}
+
+fn is_enclosed(content: &str, open: &str, close: &str) -> bool {
+    let inner = content
+        .strip_prefix(open)
+        .and_then(|rest| rest.strip_suffix(close));
+    inner.is_some_and(|inner| !inner.contains(open))
+}
+
+/// Returns the position of the attributes that end a heading, such as `{#anchor}` or `{: .class }`.
+fn anchor(content: &str) -> Option<usize> {
+    let is_heading = content.starts_with('#') && content.trim_start_matches('#').starts_with(' ');
+    let (title, attributes) = content
+        .strip_suffix('}')
+        .filter(|_| is_heading)?
+        .rsplit_once('{')?;
+    let is_anchor = ["#", ".", ": ", ":#", ":.", "/*"]
+        .iter()
+        .any(|sign| attributes.trim_start().starts_with(sign));
+    let title = title.strip_suffix('\\').unwrap_or(title);
+    (is_anchor && !attributes.starts_with("..")).then_some(title.len())
+}
+
+/// Returns the position of GitHub's marker in `> [!NOTE]`.
+fn alert(content: &str) -> Option<usize> {
+    let marker = content.strip_prefix('>')?.trim_start();
+    let name = marker.strip_prefix("[!")?.strip_suffix(']')?;
+    is_admonition(name).then(|| content.len() - marker.len())
+}

@@ -1,0 +1,346 @@
+//! Settings and data in lines (YAML, TOML, INI and their relatives): values under their names, comments, and texts of
+//! several lines.
+//!
+//! Lines are read one by one and leniently: a file that its own parser would refuse is still text that people read.
+
+use std::sync::Arc;
+
+use super::Page;
+use super::fields::{Fields, Letters, is_prose, letters, unescaped};
+use super::lines::{Lines, Style};
+
+/// How lines are understood.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Dialect {
+    /// Names before a colon, texts by indentation.
+    Yaml,
+    /// Names before an equals sign, sections in brackets, texts between three quotes.
+    Toml,
+    /// Names before an equals sign or a colon; a semicolon makes a comment.
+    Ini,
+}
+
+/// A text of several lines that a segment leaves open.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum OpenText {
+    /// Until a line is indented no more than this.
+    Indented(usize),
+    /// Until these quotes.
+    Quoted(&'static str),
+}
+
+/// Parses one segment whose text before left a text open or not; returns what it leaves open itself.
+pub(super) fn parse(
+    dialect: Dialect,
+    text: &str,
+    open: Option<OpenText>,
+    page: &mut Page,
+) -> Option<OpenText> {
+    let mut reader = Reader {
+        dialect,
+        page,
+        fields: Fields::default(),
+        open,
+        lines: Lines::new(Style::Prose),
+        above: Above::Same,
+        in_comment: false,
+    };
+    let mut start = 0;
+    let mut lines = text.split_inclusive('\n').peekable();
+    while let Some(line) = lines.next() {
+        reader.line(line, start, lines.peek().copied());
+        start += line.len();
+    }
+    reader.fields.end_name(reader.page);
+    reader.end_text();
+    reader.open
+}
+
+struct Reader<'a> {
+    dialect: Dialect,
+    page: &'a mut Page,
+    fields: Fields,
+    open: Option<OpenText>,
+    lines: Lines,
+    /// The heading above an open text, which has its name for a heading.
+    above: Above,
+    in_comment: bool,
+}
+
+/// Which heading stands above once an open text ends.
+enum Above {
+    /// The one that stands there now.
+    Same,
+    Was(Option<Arc<str>>),
+}
+
+impl Reader<'_> {
+    fn line(&mut self, line: &str, start: usize, next: Option<&str>) {
+        self.page.work += line.len() as u64;
+        match self.open.clone() {
+            Some(OpenText::Indented(indent)) => {
+                if line.trim().is_empty() || indent_of(line) > indent {
+                    return self.lines.push_str(line, start, self.page);
+                }
+                self.end_text();
+                self.open = None;
+            }
+            Some(OpenText::Quoted(quotes)) => return self.quoted_line(line, start, quotes),
+            None => {}
+        }
+        let content = line.trim();
+        let at = start + line.len() - line.trim_start().len();
+        if content.is_empty() || matches!(content, "---" | "...") {
+            self.end_record();
+        } else if let Some(length) = self.comment_marker(content) {
+            self.fields.end_name(self.page);
+            self.comment(&content[length..], at + length);
+        } else if let Some((section, behind)) = self.section(content) {
+            self.fields.end_name(self.page);
+            self.end_record();
+            let brackets = content.len() - content.trim_start_matches('[').len();
+            self.page.current.push_str(section, at + brackets);
+            self.page.end_title();
+            if !behind.is_empty() {
+                let at = at + content.len() - behind.len();
+                self.line(behind, at, next);
+            }
+        } else {
+            self.entry(content, at, indent_of(line), next);
+        }
+    }
+
+    fn comment_marker(&self, content: &str) -> Option<usize> {
+        let markers: &[&str] = match self.dialect {
+            Dialect::Yaml | Dialect::Toml => &["#"],
+            Dialect::Ini => &["#", ";", "//"],
+        };
+        let marker = markers.iter().find(|marker| content.starts_with(**marker))?;
+        let sign = marker.chars().next()?;
+        Some(content.len() - content.trim_start_matches(sign).len())
+    }
+
+    /// Lines of comments in a row are one text.
+    fn comment(&mut self, words: &str, at: usize) {
+        if !self.in_comment || !words.contains(char::is_alphanumeric) {
+            self.end_record();
+        }
+        self.in_comment = true;
+        self.page.current.push_str(words, at);
+        let end = at + words.len();
+        self.page.current.push_line_end((end, end));
+    }
+
+    /// The name of a section, and what stands behind it. An item of a list is none, which TOML writes much alike.
+    fn section<'b>(&self, content: &'b str) -> Option<(&'b str, &'b str)> {
+        let (inner, behind) = content.strip_prefix('[')?.split_once(']')?;
+        let behind = behind.trim_start_matches(']').trim_start();
+        let is_section = match self.dialect {
+            Dialect::Yaml => false,
+            Dialect::Toml => !inner.contains([',', ' ']) && (behind.is_empty() || behind.starts_with('#')),
+            Dialect::Ini => !content.contains('='),
+        };
+        // What begins with a bracket again is a list of lists, and no section is behind a section.
+        (is_section && !behind.starts_with('[')).then(|| (inner.trim_start_matches('['), behind))
+    }
+
+    fn end_record(&mut self) {
+        self.in_comment = false;
+        self.page.end_block();
+    }
+
+    fn entry(&mut self, content: &str, mut at: usize, mut indent: usize, next: Option<&str>) {
+        if self.in_comment {
+            self.end_record();
+        }
+        let mut rest = content;
+        while let Some(item) = rest.strip_prefix("- ").filter(|_| self.dialect == Dialect::Yaml) {
+            self.end_record();
+            let inner = item.trim_start();
+            let skipped = rest.len() - inner.len();
+            at += skipped;
+            indent += skipped;
+            rest = inner;
+        }
+        if let Some((name, value)) = self.split(rest) {
+            self.fields.end_name(self.page);
+            let value_at = at + (rest.len() - value.len());
+            self.fields.name(letters(
+                unquoted(name),
+                at + (name.len() - name.trim_start_matches(['"', '\'']).len()),
+            ));
+            self.value(value, value_at, indent, next);
+        } else {
+            // It belongs to the name above, if that has no value yet.
+            if self.page.current.has_text() && self.fields.heading().is_none() {
+                self.page.current.push_break((at, at));
+            }
+            self.value(rest, at, indent.saturating_sub(1), next);
+        }
+    }
+
+    /// The name and the value of a line, without white space at their ends.
+    fn split<'b>(&self, content: &'b str) -> Option<(&'b str, &'b str)> {
+        let is_separator = |at: usize, sign: char| match (self.dialect, sign) {
+            (Dialect::Yaml, ':') => {
+                content[at + 1..].is_empty() || content[at + 1..].starts_with([' ', '\t'])
+            }
+            (Dialect::Toml | Dialect::Ini, '=') | (Dialect::Ini, ':') => true,
+            _ => false,
+        };
+        let mut quote = None;
+        for (at, sign) in content.char_indices() {
+            if quote.is_some() {
+                quote = quote.filter(|open| *open != sign);
+            } else if matches!(sign, '"' | '\'') && at == 0 {
+                quote = Some(sign);
+            } else if is_separator(at, sign) {
+                return Some((content[..at].trim(), content[at + 1..].trim()));
+            }
+        }
+        None
+    }
+
+    fn value(&mut self, value: &str, at: usize, indent: usize, next: Option<&str>) {
+        let is_yaml = self.dialect == Dialect::Yaml;
+        if is_yaml && is_block_header(value) {
+            return self.begin_text(OpenText::Indented(indent));
+        }
+        for quotes in ["\"\"\"", "'''"].into_iter().filter(|_| !is_yaml) {
+            if let Some(first) = value.strip_prefix(quotes) {
+                self.begin_text(OpenText::Quoted(quotes));
+                return self.quoted_line(first, at + quotes.len(), quotes);
+            }
+        }
+        let goes_on = is_yaml && next.is_some_and(|next| self.is_continued(next, indent));
+        if goes_on && !value.is_empty() && !value.starts_with(['[', '{', '&', '*', '!']) {
+            self.begin_text(OpenText::Indented(indent));
+            return self.lines.push_str(&format!("{value}\n"), at, self.page);
+        }
+        // A bracket alone opens or closes a list, whose items have the name before it.
+        if value.contains(char::is_alphanumeric) {
+            let (plain, remark) = self.plain(value, at);
+            self.fields.value(&plain, self.page);
+            self.remark(remark, at + value.len() - remark.len());
+        }
+    }
+
+    /// A remark behind a value: a text of its own, unless it is a word or two.
+    fn remark(&mut self, remark: &str, at: usize) {
+        let words = remark.trim_start_matches('#');
+        if is_prose(words) {
+            self.fields
+                .prose(&letters(words, at + remark.len() - words.len()), self.page);
+        } else if !remark.is_empty() {
+            self.page.current.push(' ', (at, at));
+            self.page.current.push_str(remark, at);
+        }
+    }
+
+    /// A value without its quotes and escapes, and the remark behind it.
+    fn plain<'b>(&self, value: &'b str, at: usize) -> (Letters, &'b str) {
+        let (mut plain, behind) = match value.chars().next() {
+            Some(quote @ ('"' | '\'')) => quoted(value, quote, at),
+            _ => (Letters::new(), value),
+        };
+        // In the oldest of the dialects, such a sign is a part of the value.
+        let remark = (self.dialect != Dialect::Ini)
+            .then(|| remark_start(behind))
+            .flatten()
+            .unwrap_or(behind.len());
+        let rest = behind[..remark].trim_end();
+        // What stands behind the quotes may be more of a line that is no setting.
+        if plain.is_empty() || !matches!(rest.trim(), "," | ";") {
+            plain.extend(letters(rest, at + value.len() - behind.len()));
+        }
+        (plain, &behind[remark..])
+    }
+
+    /// Whether the next line belongs to the value before it.
+    fn is_continued(&self, next: &str, indent: usize) -> bool {
+        let content = next.trim();
+        let is_own = content.is_empty()
+            || content.starts_with("- ")
+            || content.starts_with('#')
+            || self.split(content).is_some();
+        !is_own && indent_of(next) > indent
+    }
+
+    fn begin_text(&mut self, open: OpenText) {
+        self.end_record();
+        self.above = Above::Was(self.page.heading.clone());
+        if let Some(name) = self.fields.heading() {
+            self.page.heading = Some(name);
+        }
+        self.fields.forget_name();
+        self.open = Some(open);
+    }
+
+    /// Ends what was read of an open text.
+    fn end_text(&mut self) {
+        self.lines.finish(self.page);
+        self.page.end_block();
+        if let Above::Was(heading) = std::mem::replace(&mut self.above, Above::Same) {
+            self.page.heading = heading;
+        }
+    }
+
+    fn quoted_line(&mut self, line: &str, start: usize, quotes: &'static str) {
+        if let Some(end) = line.find(quotes) {
+            self.lines.push_str(&line[..end], start, self.page);
+            self.end_text();
+            self.open = None;
+        } else {
+            self.lines.push_str(line, start, self.page);
+        }
+    }
+}
+
+fn indent_of(line: &str) -> usize {
+    line.len() - line.trim_start().len()
+}
+
+fn unquoted(name: &str) -> &str {
+    name.trim_matches(['"', '\''])
+}
+
+/// Whether a text of several lines follows: `|`, `>` and their signs for its ends.
+fn is_block_header(value: &str) -> bool {
+    let header = value.split(" #").next().unwrap_or_default().trim();
+    let behind = header.strip_prefix(['|', '>']);
+    behind.is_some_and(|behind| {
+        behind
+            .bytes()
+            .all(|byte| matches!(byte, b'+' | b'-' | b'0'..=b'9'))
+    })
+}
+
+/// Where a remark begins: at a sign with white space before it.
+fn remark_start(text: &str) -> Option<usize> {
+    text.find(" #").map(|at| at + 1)
+}
+
+/// A string without its quotes and escapes, and what stands behind it.
+fn quoted(value: &str, quote: char, at: usize) -> (Letters, &str) {
+    let mut plain = Letters::new();
+    let mut place = 1;
+    while let Some(letter) = value[place..].chars().next() {
+        let rest = &value[place..];
+        let doubled = quote == '\'' && rest.starts_with("''");
+        let escape = (quote == '"' && letter == '\\')
+            .then(|| unescaped(rest))
+            .flatten();
+        let (meant, length) = match escape {
+            Some(escape) => escape,
+            None if doubled => ('\'', 2),
+            None if letter == quote => {
+                place += 1;
+                break;
+            }
+            None => (letter, letter.len_utf8()),
+        };
+        plain.push((meant, (at + place, at + place + length)));
+        place += length;
+    }
+    (plain, &value[place.min(value.len())..])
+}

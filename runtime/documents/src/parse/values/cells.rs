@@ -1,0 +1,121 @@
+//! Splits separated values into cells. A quotation mark that is not closed at the end of a cell is ordinary text.
+
+use crate::render::Range;
+
+/// Most unescaped quotation marks inside of a quoted cell. The limit keeps the work linear.
+const STRAYS_MAX: usize = 16;
+
+/// One cell.
+#[derive(Debug)]
+pub(crate) struct Cell {
+    /// The position after the previous delimiter or line break.
+    pub(crate) start: usize,
+    /// The position after its own delimiter or line break.
+    pub(crate) end: usize,
+    /// Its text without the enclosing quotation marks.
+    pub(crate) content: Range,
+    /// Its text with them.
+    pub(super) written: Range,
+    pub(crate) is_quoted: bool,
+    pub(crate) ends_row: bool,
+}
+
+/// Whether a text was cut out of a quoted cell, at each of its ends.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Edges {
+    pub(crate) starts_quoted: bool,
+    pub(crate) ends_quoted: bool,
+}
+
+/// The cells of a text, row by row.
+pub(crate) struct Cells<'a> {
+    bytes: &'a [u8],
+    /// The start of the next cell, if there is one.
+    next: Option<usize>,
+    delimiter: u8,
+    edges: Edges,
+}
+
+impl<'a> Cells<'a> {
+    /// Reads the cells from `start` on. The delimiter must be ASCII.
+    pub(crate) fn new(text: &'a str, start: usize, delimiter: u8, edges: Edges) -> Self {
+        Self {
+            bytes: text.as_bytes(),
+            next: (start < text.len()).then_some(start),
+            delimiter,
+            edges,
+        }
+    }
+
+    fn after_padding(&self, from: usize) -> usize {
+        let is_padding = |byte: &&u8| matches!(byte, b' ' | b'\t' | b'\r') && **byte != self.delimiter;
+        from + self.bytes[from..].iter().take_while(is_padding).count()
+    }
+
+    fn ends_cell(&self, at: usize) -> bool {
+        let next = self.bytes.get(self.after_padding(at));
+        next.is_none_or(|byte| *byte == self.delimiter || *byte == b'\n')
+    }
+
+    fn is_quote(&self, at: usize) -> bool {
+        self.bytes.get(at) == Some(&b'"')
+    }
+
+    /// Whether a backslash escapes this quotation mark. It does not if the mark is doubled or ends the cell.
+    fn is_escaped(&self, at: usize) -> bool {
+        if self.is_quote(at + 1) {
+            self.ends_cell(at + 2)
+        } else {
+            !self.ends_cell(at + 1)
+        }
+    }
+
+    /// Returns the position of the quotation mark that closes a cell whose content starts at `from`.
+    fn closing_quote(&self, from: usize) -> Option<usize> {
+        let mut at = from;
+        let mut strays = 0_usize;
+        while let Some(byte) = self.bytes.get(at) {
+            match byte {
+                b'\\' if self.is_quote(at + 1) && self.is_escaped(at + 1) => at += 1,
+                b'"' if self.is_quote(at + 1) => at += 1,
+                b'"' if self.ends_cell(at + 1) => return Some(at),
+                b'"' if strays == STRAYS_MAX => return None,
+                b'"' => strays += 1,
+                b'\n' if strays > 0 => return None,
+                _ if *byte == self.delimiter && !strays.is_multiple_of(2) => return None,
+                _ => {}
+            }
+            at += 1;
+        }
+        self.edges.ends_quoted.then_some(self.bytes.len())
+    }
+}
+
+impl Iterator for Cells<'_> {
+    type Item = Cell;
+
+    fn next(&mut self) -> Option<Cell> {
+        let start = self.next.take()?;
+        let length = self.bytes.len();
+        let first = self.after_padding(start);
+        let opened = if std::mem::take(&mut self.edges.starts_quoted) {
+            Some(start)
+        } else {
+            self.is_quote(first).then_some(first + 1)
+        };
+        let quoted = opened.and_then(|from| Some((from, self.closing_quote(from)?)));
+        let behind = quoted.map_or(start, |(_, until)| length.min(until + 1));
+        let end =
+            memchr::memchr2(self.delimiter, b'\n', &self.bytes[behind..]).map_or(length, |at| behind + at);
+        let ends_row = self.bytes.get(end) != Some(&self.delimiter);
+        self.next = (!ends_row || end + 1 < length).then_some(end + 1);
+        Some(Cell {
+            start,
+            end: length.min(end + 1),
+            content: quoted.unwrap_or((start, end)),
+            written: (first, behind),
+            is_quoted: quoted.is_some(),
+            ends_row,
+        })
+    }
+}

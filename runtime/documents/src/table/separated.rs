@@ -1,0 +1,167 @@
+//! The rows of a CSV or TSV file.
+
+use std::collections::BTreeSet;
+
+use anthill_contracts::fault::UserError;
+use anthill_contracts::job::table::{Cell, TableFormat, TableRequest, invalid};
+
+use super::{COLUMNS_MAX, Table, find_header, has_text, of_grid, too_wide};
+use crate::parse::header::SAMPLE_ROWS;
+use crate::parse::values::{DELIMITERS, declaration, delimiter};
+
+/// The separator of a file with one column. UTF-8 never has this byte.
+const NONE: u8 = 0xff;
+
+/// A row of this size exceeds the limit of a stored row, however it is quoted.
+const SCANNED_BYTES_MAX: usize = 2 << 20;
+
+#[derive(Clone, Copy)]
+struct Dialect {
+    separator: u8,
+    has_quotes: bool,
+}
+
+pub(super) fn read(name: &str, whole: &str, request: &TableRequest) -> Table {
+    let declared = declaration(whole);
+    let text = &whole[declared.map_or(0, |(_, length)| length)..];
+    let is_tsv = TableFormat::of(name) == Some(TableFormat::Tsv);
+    let guess = if is_tsv && declared.is_none() && text.contains('\t') {
+        b'\t'
+    } else {
+        delimiter(whole)
+    };
+    // The best separator gives the earliest header with several columns.
+    let rank = |separator| {
+        let rows = rows(
+            text,
+            Dialect {
+                separator,
+                has_quotes: true,
+            },
+        )
+        .take(SAMPLE_ROWS)
+        .filter_map(Result::ok);
+        let (header, range) = find_header(&rows.collect::<Vec<_>>(), request).ok()?;
+        Some((header.columns.len() == 1, range.start))
+    };
+    let others = DELIMITERS
+        .into_iter()
+        .filter(|_| declared.is_none() && (!request.columns.is_empty() || request.header.is_some()));
+    let best = [guess]
+        .into_iter()
+        .chain(others)
+        .filter_map(|separator| Some((rank(separator)?, separator)))
+        .min_by_key(|(rank, _)| *rank);
+    let separator = best.map_or(
+        guess,
+        |((is_single, _), separator)| if is_single { NONE } else { separator },
+    );
+    let read = |has_quotes| {
+        of_grid(
+            rows(
+                text,
+                Dialect {
+                    separator,
+                    has_quotes,
+                },
+            ),
+            request,
+        )
+    };
+    // Many programs write tabs, or a single column, without any quoting.
+    let (mut header, batches) = read(true).or_else(|error| {
+        let widths = rows(
+            text,
+            Dialect {
+                separator,
+                has_quotes: false,
+            },
+        )
+        .flatten()
+        .map(|row| row.len());
+        if [b'\t', NONE].contains(&separator) && widths.collect::<BTreeSet<_>>().len() == 1 {
+            read(false)
+        } else {
+            Err(error)
+        }
+    })?;
+    header.separator = Some(separator).filter(|separator| ![b'\t', NONE].contains(separator));
+    if is_tsv || separator == b'\t' {
+        header.format = TableFormat::Tsv;
+    }
+    Ok((header, batches))
+}
+
+fn rows(text: &str, dialect: Dialect) -> impl Iterator<Item = Result<Vec<Cell>, UserError>> {
+    let reader = csv::ReaderBuilder::new()
+        .has_headers(false)
+        .flexible(true)
+        .delimiter(dialect.separator)
+        .quoting(dialect.has_quotes)
+        .from_reader(text.as_bytes());
+    let mut records = Some(reader.into_records());
+    let checked = std::iter::from_fn(move || {
+        let start = usize::try_from(records.as_ref()?.reader().position().byte()).ok()?;
+        if let Err(error) = check_size(text[start..].trim_start_matches(['\r', '\n']), dialect) {
+            records = None;
+            return Some(Err(error));
+        }
+        Some(records.as_mut()?.next()?.map_err(invalid))
+    });
+    checked.map(move |record| {
+        let record = record?;
+        let start = usize::try_from(record.position().map_or(0, csv::Position::byte)).map_err(invalid)?;
+        let written = text[start..].trim_start_matches(['\r', '\n']);
+        if dialect.has_quotes && !is_written_as(&record, written) {
+            let line = text[..text.len() - written.len()].lines().count() + 1;
+            return Err(invalid(format!("line {line} has an unbalanced quotation mark: enclose the cell in `\"`, and double each `\"` in it")));
+        }
+        Ok(record.iter().map(|cell| Cell::Text(cell.to_owned())).collect())
+    }).filter(has_text)
+}
+
+/// Checks the size of the first row of a text, before the parser allocates memory for it.
+fn check_size(text: &str, dialect: Dialect) -> Result<(), UserError> {
+    let mut cells = 1;
+    let mut is_quoted = false;
+    // Quoting starts with a cell, or continues after a doubled mark.
+    let mut may_quote = true;
+    for byte in text.bytes().take(SCANNED_BYTES_MAX) {
+        match byte {
+            b'"' if dialect.has_quotes && may_quote => is_quoted = !is_quoted,
+            _ if is_quoted => {}
+            b'\r' | b'\n' => return Ok(()),
+            _ => {
+                may_quote = byte == dialect.separator;
+                cells += usize::from(may_quote);
+                if cells > COLUMNS_MAX {
+                    return Err(too_wide());
+                }
+            }
+        }
+    }
+    if text.len() <= SCANNED_BYTES_MAX {
+        return Ok(());
+    }
+    Err(invalid(format!(
+        "the row `{}` exceeds {} MiB: shorten it, or close its quotation mark",
+        format!("{text:.40}").escape_debug(),
+        SCANNED_BYTES_MAX >> 20
+    )))
+}
+
+/// Whether a text starts with exactly these cells. The parser accepts a stray quotation mark, and drops it or joins rows.
+fn is_written_as(record: &csv::StringRecord, text: &str) -> bool {
+    record
+        .iter()
+        .try_fold(text, |rest, cell| {
+            let after = match rest.strip_prefix('"') {
+                Some(inner) => inner
+                    .strip_prefix(&cell.replace('"', "\"\""))?
+                    .strip_prefix('"')?,
+                None => rest.strip_prefix(cell)?,
+            };
+            Some(after.get(1..).unwrap_or_default())
+        })
+        .is_some()
+}

@@ -1,0 +1,138 @@
+//! Applies a workspace's changes to the directory that it was copied from, merged with what people have changed there since.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use anthill_contracts::ports::workspace::NotApplied;
+use rustix::fs::{AtFlags, Mode, fchmod, fsync, renameat, statat};
+
+use super::disk::Directory;
+use super::merge;
+use super::scan::names;
+use super::tree::{Changes, Entry, Kind, Tree};
+
+/// The start of the name under which a file is written before it replaces the old one.
+const UNFINISHED: &str = ".anthill-unfinished";
+
+/// A new file that is written in a directory above its place.
+struct Staged<'a> {
+    path: &'a str,
+    temporary: String,
+}
+
+/// Checks every file and writes every new one before it changes any. Returns the number of files changed.
+pub fn apply(root: &Path, base: &Tree, changes: Changes) -> Result<usize, NotApplied> {
+    let root = Directory::open(root).map_err(|error| NotApplied::Untouched(error.to_string()))?;
+    let mut planned = Vec::new();
+    let mut removed = BTreeSet::new();
+    for (path, new) in changes {
+        let untouched = |problem| NotApplied::Untouched(format!("`{path}`{problem}"));
+        let current = match root.parent(&path).and_then(|(parent, name)| parent.read(name)) {
+            Ok(entry) => Some(entry),
+            // What is in the way is among the files that the patch removes.
+            Err(error) if error.kind() == io::ErrorKind::NotFound || base.obstacle(&path).is_some() => None,
+            Err(error) => return Err(untouched(format!(": {error}"))),
+        };
+        let merged = merge::file(base.0.get(&path), current.as_ref(), new.as_ref());
+        match merged.map_err(|place| untouched(format!("{place} differs from the job's copy")))? {
+            merged if merged == current => {}
+            Some(entry) => planned.push((path, current, entry)),
+            None => _ = removed.insert(path),
+        }
+    }
+    let mut staged = Vec::new();
+    let staging = planned.iter().try_for_each(|(path, current, entry)| {
+        let mut stage = || {
+            check_empty(&root, path, &removed)?;
+            let temporary = format!("{}{UNFINISHED}-{}", existing_parent(&root, path), staged.len());
+            staged.push(Staged {
+                path,
+                temporary: temporary.clone(),
+            });
+            write(&root, &temporary, path, current.as_ref(), entry)
+        };
+        stage().map_err(|error| NotApplied::Untouched(format!("`{path}`: {error}")))
+    });
+    if let Err(problem) = staging {
+        for file in &staged {
+            // Nothing more can be done about a file that stays.
+            let _ = root
+                .parent(&file.temporary)
+                .and_then(|(parent, name)| parent.unlink(name));
+        }
+        return Err(problem);
+    }
+    let all = removed.len() + staged.len();
+    let removals = removed.iter().map(|path| (&**path, root.remove(path)));
+    let renames = staged.iter().map(|file| (file.path, put_in_place(&root, file)));
+    for (done, (path, outcome)) in removals.chain(renames).enumerate() {
+        outcome.map_err(|error| {
+            NotApplied::Partly(format!("`{path}`: {error}; {done} of {all} files were changed, and the new ones that are missing are named `{UNFINISHED}-N`"))
+        })?;
+    }
+    Ok(all)
+}
+
+/// Fails if a path is a directory with a file that stays, such as an ignored one.
+fn check_empty(root: &Directory, path: &str, removed: &BTreeSet<Arc<str>>) -> io::Result<()> {
+    let Ok(directory) = root.parent(path).and_then(|(parent, name)| parent.child(name)) else {
+        return Ok(());
+    };
+    for name in names(&directory)? {
+        let inner = format!("{path}/{name}");
+        let prefix = format!("{inner}/");
+        if removed.iter().any(|path| path.starts_with(&prefix)) {
+            check_empty(root, &inner, removed)?;
+        } else if !removed.contains(&*inner) {
+            return Err(io::Error::other(format!(
+                "`{inner}` is in the way; remove it, and apply the patch again"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the deepest directory above a path that exists, with its slash.
+fn existing_parent<'a>(root: &Directory, path: &'a str) -> &'a str {
+    let mut parents = path.rmatch_indices('/').map(|(slash, _)| &path[..=slash]);
+    parents
+        .find(|parent| root.parent(&format!("{parent}.")).is_ok())
+        .unwrap_or_default()
+}
+
+/// Writes a file with the permissions of the one that it is to replace.
+fn write(
+    root: &Directory,
+    temporary: &str,
+    path: &str,
+    current: Option<&Arc<Entry>>,
+    entry: &Entry,
+) -> io::Result<()> {
+    let (parent, name) = root.parent(temporary)?;
+    parent.unlink(name)?;
+    let Some(file) = parent.create(name, entry)? else {
+        return Ok(());
+    };
+    if let Some(current) = current.filter(|current| current.kind != Kind::Link) {
+        let (parent, name) = root.parent(path)?;
+        let old = statat(&parent.0, name, AtFlags::SYMLINK_NOFOLLOW)?.st_mode & 0o777;
+        let mode = match entry.kind {
+            kind if kind == current.kind => old,
+            Kind::Executable => old | (old & 0o444) >> 2,
+            _ => old & 0o666,
+        };
+        fchmod(&file, Mode::from_raw_mode(mode))?;
+    }
+    file.sync_all()
+}
+
+fn put_in_place(root: &Directory, file: &Staged<'_>) -> io::Result<()> {
+    let (from, temporary) = root.parent(&file.temporary)?;
+    let (parent, name) = root.make_parent(file.path)?;
+    renameat(&from.0, temporary, &parent.0, name)?;
+    // Some file systems cannot sync a directory, and the file is in place.
+    let _ = fsync(&parent.0);
+    Ok(())
+}

@@ -1,0 +1,336 @@
+//! The part of the input that shows through a copy: ignored files and empty directories, which no tree holds.
+//!
+//! Everything else is masked, including the files that the copy has: an agent may delete them, and the user may change them.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{MetadataExt as _, symlink};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Once};
+
+use anthill_contracts::ports::workspace::Commands;
+use rustix::fs::{Access, AtFlags, Timespec, Timestamps, UTIME_NOW, access, utimensat};
+use rustix::process::{getegid, geteuid};
+
+use super::disk::Directory;
+use super::ignored::{IGNORE_FILE, IgnoreRules, PRIVATE, is_private};
+use super::tree::{DEPTH_MAX, Kind, Tree};
+
+/// The directories of a project's root that hold its installed dependencies.
+const DEPENDENCIES: [&str; 2] = [".venv", "node_modules"];
+
+/// The usual names of build output. It predates the change, so a check that found it could pass on the old code.
+const BUILT: [&str; 7] = [".next", "_build", "bin", "build", "dist", "lib", "out"];
+
+/// Most entries within ignored directories that are checked for changes before each command.
+const WATCHED_MAX: usize = 20_000;
+
+/// The largest ignored file that is copied where no view can be made.
+const COPIED_BYTES_MAX: u64 = 1024 * 1024;
+
+/// A job's input, as all copies of it know it.
+pub struct Project {
+    pub commands: Commands,
+    pub base: Arc<Tree>,
+    pub rules: IgnoreRules,
+    /// Done once the log says that its programs have no view.
+    pub warning: Once,
+}
+
+/// What a program may see of the input. Paths are relative to it.
+#[derive(Default)]
+pub struct Mask {
+    input: PathBuf,
+    /// The directories of dependencies, including virtual environments of any name.
+    installed: Vec<PathBuf>,
+    is_for_check: bool,
+    /// The outermost entries that show through.
+    shown: Vec<PathBuf>,
+    hidden: Vec<PathBuf>,
+    /// The files and directories whose changes would show through, with the times of their last changes.
+    watched: Vec<(PathBuf, Option<(i64, i64)>)>,
+}
+
+impl Project {
+    pub fn new(commands: Commands, base: Arc<Tree>) -> Self {
+        let input = commands
+            .input
+            .as_ref()
+            .filter(|input| !input.is_upload())
+            .and_then(|input| input.directory());
+        let rules = input.map(|input| IgnoreRules::around(input).of_copy(input, Arc::clone(&base)));
+        Self {
+            rules: rules.unwrap_or_default(),
+            commands,
+            base,
+            warning: Once::new(),
+        }
+    }
+
+    /// Returns the directories of installed dependencies. Links are excluded, because they could point anywhere.
+    pub fn dependencies(&self) -> impl Iterator<Item = PathBuf> {
+        let paths = self
+            .commands
+            .origin
+            .iter()
+            .flat_map(|input| DEPENDENCIES.map(|name| input.join(name)));
+        paths.filter(|path| path.symlink_metadata().is_ok_and(|about| about.is_dir()))
+    }
+}
+
+impl Mask {
+    /// Examines the input for a program with this `may.read`.
+    pub fn new(project: &Project, granted: &[PathBuf], is_for_check: bool) -> Self {
+        let mut mask = Self {
+            is_for_check,
+            ..Self::default()
+        };
+        if let Some(input) = &project.commands.origin {
+            let granted = granted
+                .iter()
+                .flat_map(fs::canonicalize)
+                .filter(|place| place != input);
+            let granted: Vec<PathBuf> = granted
+                .filter_map(|place| Some(place.strip_prefix(input).ok()?.to_owned()))
+                .collect();
+            mask.input.clone_from(input);
+            let names = fs::read_dir(input)
+                .into_iter()
+                .flatten()
+                .flatten()
+                .map(|entry| PathBuf::from(entry.file_name()));
+            mask.installed = names
+                .filter(|name| input.join(name).join("pyvenv.cfg").exists())
+                .chain(DEPENDENCIES.map(PathBuf::from))
+                .collect();
+            if mask
+                .walk(project, &granted, Path::new(""), &project.rules, false)
+                .is_err()
+            {
+                mask.shown.clear();
+            }
+            // The user may create these while a command runs.
+            let private = PRIVATE
+                .into_iter()
+                .chain([".env.local"])
+                .filter(|name| input.join(name).symlink_metadata().is_err());
+            mask.hidden.extend(private.map(PathBuf::from));
+        }
+        mask
+    }
+
+    /// Sorts the entries of a directory into shown and hidden ones. In a closed directory, only what is granted shows.
+    fn walk(
+        &mut self,
+        project: &Project,
+        granted: &[PathBuf],
+        directory: &Path,
+        outer: &IgnoreRules,
+        is_closed: bool,
+    ) -> io::Result<()> {
+        let real = self.input.join(directory);
+        let prefix = directory.join("").to_string_lossy().into_owned();
+        let rules = outer.enter(
+            &prefix,
+            project.base.0.get(&*format!("{prefix}{IGNORE_FILE}")).cloned(),
+        );
+
+        let is_watched =
+            !outer.ignores_all || self.watched.len() < WATCHED_MAX && !self.is_installed(directory);
+        if is_watched {
+            self.watched.push((real.clone(), changed(&real)));
+        }
+        for entry in fs::read_dir(real)? {
+            let entry = entry?;
+            let kind = entry.file_type()?;
+            let path = directory.join(entry.file_name());
+            let text = path.to_string_lossy();
+            if project.base.0.contains_key(&*text) {
+                self.hidden.push(path);
+                continue;
+            }
+            let name = &text[prefix.len()..];
+            let is_granted = granted.iter().any(|place| path.starts_with(place)) || self.is_installed(&path);
+            let is_ignored = rules.ignores(&text, kind.is_dir());
+            let is_stale = self.is_for_check
+                && is_ignored
+                && !rules.ignores_all
+                && kind.is_dir()
+                && BUILT.contains(&name);
+            let is_selected = || {
+                project.commands.reads_ignored
+                    && project
+                        .commands
+                        .input
+                        .as_ref()
+                        .is_some_and(|input| input.selects(&text, kind.is_dir()))
+            };
+            let is_open = granted.contains(&path)
+                || !is_closed && !is_private(name) && (is_granted || !is_stale && is_selected());
+            let is_shown = is_open && (is_granted || is_ignored);
+            if !kind.is_dir() {
+                if is_shown && is_watched && self.watched.len() < WATCHED_MAX {
+                    self.watched.push((entry.path(), changed(&entry.path())));
+                }
+                let list = if is_shown && (kind.is_file() || kind.is_symlink()) {
+                    &mut self.shown
+                } else {
+                    &mut self.hidden
+                };
+                list.push(path);
+                continue;
+            }
+            let before = [self.shown.len(), self.hidden.len(), self.watched.len()];
+            let is_entered = (is_open || granted.iter().any(|place| place.starts_with(&path)))
+                && path.iter().count() <= DEPTH_MAX;
+            let is_read = is_entered && self.walk(project, granted, &path, &rules, !is_open).is_ok();
+            let has_shown = self.shown.len() > before[0];
+            if is_read && (is_shown || !has_shown && self.hidden.len() == before[1]) {
+                self.shown.truncate(before[0]);
+                self.shown.push(path);
+            } else if !is_read || !has_shown {
+                self.shown.truncate(before[0]);
+                self.hidden.truncate(before[1]);
+                self.watched.truncate(before[2]);
+                self.hidden.push(path);
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether what shows through has changed in the input.
+    pub fn is_outdated(&self) -> bool {
+        self.watched.iter().any(|(path, time)| changed(path) != *time)
+    }
+
+    /// Writes the mask as a layer of an overlay. Returns `false` instead if nothing shows through.
+    pub fn write(&self, layer: &Path) -> io::Result<bool> {
+        if self.shown.is_empty() {
+            return Ok(false);
+        }
+        // A user namespace maps one user and one group, and an overlay cannot copy the files of others.
+        let own = (geteuid().as_raw(), getegid().as_raw());
+        let is_shared = |path: &PathBuf| {
+            path.symlink_metadata()
+                .is_ok_and(|about| (about.uid(), about.gid()) != own)
+                && access(path, Access::WRITE_OK).is_ok()
+        };
+        if own.0 != 0
+            && let Some(path) = self
+                .shown
+                .iter()
+                .map(|path| self.input.join(path))
+                .find(is_shared)
+        {
+            return Err(io::Error::other(format!(
+                "`{}` belongs to another user or group",
+                path.display()
+            )));
+        }
+        if layer.exists() {
+            fs::remove_dir_all(layer)?;
+        }
+        fs::create_dir(layer)?;
+        let mut last: Option<PathBuf> = None;
+        for path in self.hidden.iter().map(|path| layer.join(path)) {
+            // A link costs less than a new node.
+            if last.is_none_or(|last| fs::hard_link(last, &path).is_err()) {
+                fs::create_dir_all(path.parent().unwrap_or(layer))?;
+                whiteout(&path)?;
+            }
+            last = Some(path);
+        }
+        Ok(true)
+    }
+
+    /// Gives the unchanged files of a new copy the modes and times that they have in the input, so that its build output stays
+    /// valid, and makes the other files newer than that output.
+    pub fn set_times(&self, tree: &Tree, copy: &Path, is_new: bool) {
+        let Some(input) = Directory::open(&self.input)
+            .ok()
+            .filter(|_| !self.shown.is_empty())
+        else {
+            return;
+        };
+        let now = Timespec {
+            tv_sec: 0,
+            tv_nsec: UTIME_NOW,
+        };
+        let now = Timestamps {
+            last_access: now,
+            last_modification: now,
+        };
+        for (path, entry) in tree.0.iter().filter(|(_, entry)| entry.kind != Kind::Link) {
+            let _ = self.input.join(&**path).metadata().and_then(|about| {
+                if input.read(path)? != *entry {
+                    let (parent, name) = Directory::open(copy)?.parent(path)?;
+                    utimensat(&parent.0, name, &now, AtFlags::SYMLINK_NOFOLLOW)?;
+                } else if is_new {
+                    let file = File::open(copy.join(&**path))?;
+                    file.set_modified(about.modified()?)?;
+                    file.set_permissions(about.permissions())?;
+                }
+                Ok(())
+            });
+        }
+    }
+
+    /// Returns the ignored files outside ignored directories that programs have changed since the last call.
+    pub fn take_changed(&mut self, copy: &Path) -> Vec<PathBuf> {
+        self.shown
+            .extract_if(.., |path| {
+                copy.join(path)
+                    .symlink_metadata()
+                    .is_ok_and(|about| about.is_file())
+            })
+            .collect()
+    }
+
+    fn is_installed(&self, path: &Path) -> bool {
+        self.installed.iter().any(|root| path.starts_with(root))
+    }
+
+    /// Puts what it can into a new copy that has no view: links to the dependencies, and small files.
+    pub fn fill(&self, project: &Project, copy: &Path) -> io::Result<()> {
+        for installed in project.dependencies() {
+            // The copy has this name if git tracks it.
+            let _ = symlink(&installed, copy.join(installed.file_name().unwrap_or_default()));
+        }
+        let copy = Directory::open(copy)?;
+        let is_small = |path: &&str| {
+            self.input
+                .join(path)
+                .metadata()
+                .is_ok_and(|about| about.is_file() && about.len() <= COPIED_BYTES_MAX)
+        };
+        let paths = self.shown.iter().filter_map(|path| path.to_str());
+        for path in paths
+            .filter(is_small)
+            .filter(|path| project.rules.would_ignore(&project.base, path))
+        {
+            // Its directory may be gone from the copy.
+            let _ = copy
+                .parent(path)
+                .and_then(|(parent, name)| parent.create(name, &*Directory::open(&self.input)?.read(path)?));
+        }
+        Ok(())
+    }
+}
+
+fn changed(path: &Path) -> Option<(i64, i64)> {
+    path.symlink_metadata()
+        .ok()
+        .map(|about| (about.ctime(), about.ctime_nsec()))
+}
+
+#[cfg(target_os = "linux")]
+fn whiteout(path: &Path) -> io::Result<()> {
+    use rustix::fs::{CWD, FileType, Mode, mknodat};
+
+    Ok(mknodat(CWD, path, FileType::CharacterDevice, Mode::empty(), 0)?)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn whiteout(_: &Path) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}

@@ -1,0 +1,62 @@
+//! Three-way merges of trees, line by line. A conflict is reported and never guessed.
+
+use std::sync::Arc;
+
+use anthill_contracts::ports::workspace::Rebased;
+use similar::TextMerge;
+
+use super::tree::{Entry, Kind, Tree, encode};
+
+/// Puts the changes from `base` to `own` on top of `newest`.
+pub fn rebase(base: &Tree, own: &Tree, newest: &Tree) -> Rebased {
+    let mut merged = newest.clone();
+    let mut conflicts = Vec::new();
+    let mut changes = Vec::from_iter(base.changes_to(own));
+    // A removal may make room for a directory of the same name.
+    changes.sort_by_key(|(_, entry)| entry.is_some());
+    for (path, entry) in changes {
+        let entry = file(base.0.get(&path), newest.0.get(&path), entry.as_ref());
+        match (entry, merged.obstacle(&path)) {
+            (Ok(Some(_)), Some(_)) => conflicts.push(format!("`{path}`")),
+            (Ok(entry), _) => merged.change([(path, entry)].into()),
+            (Err(place), _) => conflicts.push(format!("`{path}`{place}")),
+        }
+    }
+    Rebased {
+        changes: encode(&newest.changes_to(&merged)),
+        conflicts,
+    }
+}
+
+/// Merges one file, which may be missing on any side. The error names the line of a conflict, if it has one.
+pub(super) fn file(
+    base: Option<&Arc<Entry>>,
+    newest: Option<&Arc<Entry>>,
+    own: Option<&Arc<Entry>>,
+) -> Result<Option<Arc<Entry>>, String> {
+    if newest == base || newest == own {
+        return Ok(own.cloned());
+    }
+    let is_text = |entry: &&Arc<Entry>| entry.kind != Kind::Link && !entry.bytes.contains(&0);
+    let [Some(base), Some(newest), Some(own)] = [base, newest, own].map(|entry| entry.filter(is_text)) else {
+        return Err(String::new());
+    };
+    // Each byte becomes one character, so text in any encoding keeps its bytes.
+    let texts: [String; 3] =
+        [base, newest, own].map(|entry| entry.bytes.iter().copied().map(char::from).collect());
+    let merge = TextMerge::from_lines(&texts[0], &texts[1], &texts[2]);
+    if let Some(conflict) = merge.conflicts().next() {
+        return Err(format!(" (line {})", conflict.ours_range().start + 1));
+    }
+    if let Some(total) = anthill_text::totals::changed_by_both(&texts[0], [&texts[1], &texts[2]]) {
+        let before = texts[1].lines().take_while(|line| !line.contains(total)).count();
+        return Err(format!(" (line {}, which may be a total)", before + 1));
+    }
+    let kind = if own.kind == base.kind {
+        newest.kind
+    } else {
+        own.kind
+    };
+    let bytes = merge.to_string().chars().flat_map(u8::try_from).collect();
+    Ok(Some(Entry::new(kind, bytes)))
+}

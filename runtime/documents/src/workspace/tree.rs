@@ -1,0 +1,295 @@
+//! A tree of files in memory, and the stored form of changes to one.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::{Arc, OnceLock};
+
+use anthill_contracts::digest::{Blob, Digest};
+use anthill_contracts::fault::AgentFailure;
+use anthill_contracts::job::artifact::body_of;
+use anthill_contracts::job::document::{DocumentKind, DocumentSlice, Encoding, Passage, SkipReason, Skipped};
+use anthill_contracts::ports::sources::{Document, Listing, LocatedQuote, SourceError, Sources};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Serialize};
+
+use crate::sniff::sniff;
+
+/// Maximum number of files.
+pub const FILES_MAX: usize = 50_000;
+
+/// Maximum size of all files.
+pub const BYTES_MAX: usize = 256 * 1024 * 1024;
+
+/// Maximum size of one file.
+pub const FILE_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+/// Maximum number of directories above a file.
+pub const DEPTH_MAX: usize = 64;
+
+/// Size from which a blob of a stored copy may end, and size at which it must.
+const PACK_BYTES: [usize; 2] = [1024 * 1024, 8 * 1024 * 1024];
+
+/// The kinds of files that git knows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Kind {
+    #[default]
+    File,
+    Executable,
+    Link,
+}
+
+/// One file. The bytes of a link are its target.
+#[derive(Debug)]
+pub struct Entry {
+    pub kind: Kind,
+    pub bytes: Vec<u8>,
+    encoding: OnceLock<Result<Encoding, SkipReason>>,
+}
+
+/// Files by their slash-separated paths. Copies share their entries.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Tree(pub BTreeMap<Arc<str>, Arc<Entry>>);
+
+/// New states of files; `None` for one that was removed.
+pub type Changes = BTreeMap<Arc<str>, Option<Arc<Entry>>>;
+
+/// A file in a blob, which is a JSON object of these by path.
+#[derive(Serialize, Deserialize)]
+struct Stored<'a> {
+    kind: Kind,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    base64: bool,
+    content: Cow<'a, str>,
+}
+
+impl PartialEq for Entry {
+    fn eq(&self, other: &Self) -> bool {
+        self.kind == other.kind && self.bytes == other.bytes
+    }
+}
+
+impl Eq for Entry {}
+
+impl Entry {
+    pub fn new(kind: Kind, bytes: Vec<u8>) -> Arc<Self> {
+        let encoding = OnceLock::new();
+        Arc::new(Self {
+            kind,
+            bytes,
+            encoding,
+        })
+    }
+
+    /// Creates a new file. A script is executable, because `write_file` takes no mode.
+    pub fn created(bytes: Vec<u8>) -> Arc<Self> {
+        let kind = if bytes.starts_with(b"#!") {
+            Kind::Executable
+        } else {
+            Kind::File
+        };
+        Self::new(kind, bytes)
+    }
+
+    /// Returns its encoding, or why it is not text.
+    pub fn encoding(&self) -> Result<Encoding, SkipReason> {
+        *self.encoding.get_or_init(|| match self.kind {
+            Kind::Link => Err(SkipReason::SymbolicLink),
+            _ if !self.bytes.contains(&0) && str::from_utf8(&self.bytes).is_ok() => Ok(Encoding::Utf8),
+            _ => sniff(&self.bytes),
+        })
+    }
+}
+
+impl Tree {
+    /// Returns the changes that lead from this tree to another.
+    pub fn changes_to(&self, other: &Self) -> Changes {
+        let mut changes = Changes::new();
+        let mut old = self.0.iter().peekable();
+        for (path, entry) in &other.0 {
+            while let Some((removed, _)) = old.next_if(|(earlier, _)| *earlier < path) {
+                changes.insert(Arc::clone(removed), None);
+            }
+            if old
+                .next_if(|(same, _)| *same == path)
+                .is_none_or(|(_, before)| before != entry)
+            {
+                changes.insert(Arc::clone(path), Some(Arc::clone(entry)));
+            }
+        }
+        changes.extend(old.map(|(removed, _)| (Arc::clone(removed), None)));
+        changes
+    }
+
+    pub fn change(&mut self, changes: Changes) {
+        for (path, entry) in changes {
+            match entry {
+                Some(entry) => self.0.insert(path, entry),
+                None => self.0.remove(&path),
+            };
+        }
+    }
+
+    /// Returns this tree with stored changes applied in order.
+    pub fn with(&self, blobs: &[Blob]) -> Result<Self, AgentFailure> {
+        let mut tree = self.clone();
+        for blob in blobs {
+            let damaged = |error| AgentFailure::defect(format!("cannot decode {}: {error}", blob.digest()));
+            tree.change(decode(blob).map_err(damaged)?);
+        }
+        Ok(tree)
+    }
+
+    /// Returns the whole tree as blobs. They end at paths chosen by hash, so that copies of a changed project share most of them.
+    pub fn packs(&self) -> Vec<Blob> {
+        let mut packs = Vec::new();
+        let mut pack = Changes::new();
+        let mut bytes = 0;
+        for (path, entry) in &self.0 {
+            pack.insert(Arc::clone(path), Some(Arc::clone(entry)));
+            bytes += entry.bytes.len();
+            let may_end = bytes >= PACK_BYTES[0] && Digest::of(path.as_bytes()).as_bytes()[0] == 0;
+            if may_end || bytes >= PACK_BYTES[1] {
+                packs.extend(encode(&std::mem::take(&mut pack)));
+                bytes = 0;
+            }
+        }
+        packs.extend(encode(&pack));
+        packs
+    }
+
+    /// Whether a path is a directory that holds files.
+    pub fn has_directory(&self, path: &str) -> bool {
+        let prefix = format!("{path}/");
+        let mut later = self
+            .0
+            .range::<str, _>((Bound::Included(prefix.as_str()), Bound::Unbounded));
+        later.next().is_some_and(|(other, _)| other.starts_with(&prefix))
+    }
+
+    /// Returns why no file can be created at a path, if that is so.
+    pub fn obstacle(&self, path: &str) -> Option<String> {
+        let mut parents = path.match_indices('/').map(|(end, _)| &path[..end]);
+        match parents.find(|parent| self.0.contains_key(*parent)) {
+            Some(parent) => Some(format!("`{parent}` is a file or a link, not a directory")),
+            None => self
+                .has_directory(path)
+                .then(|| format!("`{path}` is a directory")),
+        }
+    }
+
+    /// Checks the limits on the number and the size of files.
+    pub fn check_size(&self) -> Result<(), String> {
+        check_totals(self.0.len(), self.0.values().map(|entry| entry.bytes.len()).sum())
+    }
+}
+
+pub fn check_totals(files: usize, bytes: usize) -> Result<(), String> {
+    if files > FILES_MAX || bytes > BYTES_MAX {
+        let mib = BYTES_MAX >> 20;
+        return Err(format!(
+            "a workspace holds at most {FILES_MAX} files and {mib} MiB"
+        ));
+    }
+    Ok(())
+}
+
+pub fn check_file(path: &str, bytes: usize) -> Result<(), String> {
+    if bytes > FILE_BYTES_MAX {
+        let mib = FILE_BYTES_MAX >> 20;
+        return Err(format!(
+            "`{path}` exceeds the limit of {mib} MiB for a file of a workspace"
+        ));
+    }
+    Ok(())
+}
+
+/// Whether a name may be that of git's directory on some file system. A file written there could run on the user's machine.
+pub fn is_git(name: &str) -> bool {
+    if !name.contains(['g', 'G']) {
+        return false;
+    }
+    let name = name
+        .trim_end_matches(['.', ' '])
+        .replace(|letter: char| !letter.is_ascii(), "");
+    name.eq_ignore_ascii_case(".git") || name.eq_ignore_ascii_case("git~1")
+}
+
+/// Returns the stored form of changes, unless there are none.
+pub fn encode(changes: &Changes) -> Option<Blob> {
+    let files = changes.iter().map(|(path, entry)| {
+        let stored = entry.as_ref().map(|entry| {
+            let text = str::from_utf8(&entry.bytes)
+                .ok()
+                .filter(|text| !text.contains('\0'));
+            Stored {
+                kind: entry.kind,
+                base64: text.is_none(),
+                content: text.map_or_else(|| STANDARD.encode(&entry.bytes).into(), Cow::Borrowed),
+            }
+        });
+        (path, stored)
+    });
+    (!changes.is_empty()).then(|| Blob::new(body_of(&files.collect::<BTreeMap<_, _>>())))
+}
+
+fn decode(blob: &Blob) -> Result<Changes, Box<dyn std::error::Error>> {
+    let files: BTreeMap<Arc<str>, Option<Stored<'_>>> = serde_json::from_slice(blob.bytes())?;
+    let entry = |stored: Stored<'_>| {
+        let bytes = stored.content.into_owned().into_bytes();
+        let bytes = if stored.base64 {
+            STANDARD.decode(bytes)?
+        } else {
+            bytes
+        };
+        Ok::<_, base64::DecodeError>(Entry::new(stored.kind, bytes))
+    };
+    let changes = files
+        .into_iter()
+        .map(|(path, stored)| Ok((path, stored.map(entry).transpose()?)));
+    changes.collect()
+}
+
+/// The files as plain text for the tools that read. Nothing is parsed, so there are no passages.
+impl Sources for Tree {
+    fn list(&self) -> Result<Listing, SourceError> {
+        let mut listing = Listing::default();
+        let digest = Digest::of(&[]);
+        for (path, entry) in &self.0 {
+            let path = path.to_string();
+            match entry.encoding() {
+                Ok(encoding) => listing.documents.push(Document {
+                    path,
+                    digest,
+                    bytes: entry.bytes.len() as u64,
+                    encoding,
+                    kind: DocumentKind::Text,
+                    cuts: Vec::new(),
+                    extracted: None,
+                }),
+                Err(reason) => listing.skipped.push(Skipped { path, reason }),
+            }
+        }
+        Ok(listing)
+    }
+
+    fn read(&self, _: &DocumentSlice) -> Result<Vec<Passage>, SourceError> {
+        Ok(Vec::new())
+    }
+
+    fn bytes(&self, path: &str, start: u64, bytes_max: u64) -> Result<Vec<u8>, SourceError> {
+        let missing = || SourceError::Missing {
+            path: path.to_owned(),
+        };
+        let bytes = &self.0.get(path).ok_or_else(missing)?.bytes;
+        let [start, end] = [start, start.saturating_add(bytes_max)]
+            .map(|offset| usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len()));
+        Ok(bytes[start..end].to_vec())
+    }
+
+    fn locate(&self, _: &str, _: &str) -> Result<Option<LocatedQuote>, SourceError> {
+        Ok(None)
+    }
+}
